@@ -125,7 +125,7 @@ fn recovery_from_older_survivor_needs_from_flag() {
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(said.err.contains("h2 has newer data"), "{}", said.err);
-    assert!(said.err.contains("here with --from h1"), "{}", said.err);
+    assert!(said.err.contains("pass --from h1"), "{}", said.err);
     let said = hosts[1].cluster(&["recover", "--lost-quorum"]);
     assert_eq!(said.code, 0, "{}", said.all());
     hosts[1].until("one voter", |report| up(report) == 1 && report["cluster"]["epoch"] == 1);
