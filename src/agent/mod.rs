@@ -6,7 +6,7 @@
 
 mod apply;
 mod convergence;
-mod deploys;
+pub(crate) mod deploys;
 mod desired;
 mod event_loop;
 pub mod exchange;

@@ -1,12 +1,10 @@
 //! Deploys: directories that the store keeps, and from which hosts take their graph files.
 //!
 //! `quorate deploy` writes a directory to the store, and agents without a graph file of their own
-//! apply the newest one that is meant for them. Only `fetch` reads from the
-//! store; the other modules do no input or output.
+//! apply the newest one that is meant for them. These modules do no input or output.
 
 mod choice;
 mod directory;
-mod fetch;
 mod inputs;
 pub mod preview;
 pub mod progress;
@@ -16,7 +14,6 @@ pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
 pub use self::directory::{
     BYTES_MAX, Directory, DirectoryError, FILES_MAX, PATH_BYTES_MAX, SourceFile, check_limits,
 };
-pub(crate) use self::fetch::fetch;
 pub use self::inputs::Input;
 pub use self::record::{
     Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of, data_prefix,

@@ -194,7 +194,7 @@ impl Reader {
         }
         // The store does not have it any more, and neither has the disk.
         let record = record.ok_or_else(|| format!("deploy {} is gone", deploy.id))?;
-        let fetched = deploy::fetch(&*self.store, &deploy, &record).await;
+        let fetched = super::fetch(&*self.store, &deploy, &record).await;
         match fetched.map_err(|error| error.to_string())? {
             Ok(directory) => {
                 fault::point("deploy-fetched");

@@ -1,6 +1,7 @@
 //! The deploys that an agent without a graph file of its own follows: which one it runs, and why it
 //! rejects another one.
 
+mod fetch;
 mod follower;
 mod storage;
 
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
+pub(crate) use self::fetch::fetch;
 use self::follower::{Follower, Reader};
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::agent::deploys::fetch;
 use crate::agent::exchange;
 use crate::cli::site::CommandError;
 use crate::cluster::etcd::users::{self, AuthRecord};
@@ -106,7 +107,7 @@ pub(super) async fn read_directory(
         .get(id)
         .ok_or_else(|| failed(&"it does not exist; `quorate deploy list` shows all"))?;
     let deploy = RunningDeploy { id, sha256: record.sha256.clone() };
-    let directory = deploy::fetch(store, &deploy, record).await.map_err(silent)?;
+    let directory = fetch(store, &deploy, record).await.map_err(silent)?;
     directory.map_err(|why| failed(&why))
 }
 

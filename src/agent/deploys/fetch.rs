@@ -1,6 +1,6 @@
 //! Reads the data of a deploy from the store.
 
-use super::{DeployRecord, Directory, RunningDeploy, data_key};
+use crate::deploy::{DeployRecord, Directory, RunningDeploy, data_key};
 use crate::store::{Store, StoreError};
 
 /// Reads the data in pieces, since a slow connection may need too long for a single request. The
