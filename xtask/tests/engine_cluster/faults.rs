@@ -119,15 +119,15 @@ fn engine_timed_cut_ends_by_itself() {
     let demo = Named::new("timed");
     demo.expect(0, &["up", "--nodes", "3", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
-    let text = demo.expect(0, &["isolate", "h2", "--mode", "reject", "--for", "6s"]);
-    assert!(text.contains("cut       h2 from h1, h3, with an error, for 6s"), "{text}");
+    let text = demo.expect(0, &["isolate", "h2", "--mode", "reject", "--for", "15s"]);
+    assert!(text.contains("cut       h2 from h1, h3, with an error, for 15s"), "{text}");
     // Another cut of the same node has its own duration.
     demo.expect(0, &["partition", "h2", "--from", "h3", "--one-way"]);
     let text = demo.expect(1, &["exec", "h2", "--", "nc -w 1 h1 2379 </dev/null"]);
     assert!(text.contains("No route to host"), "{text}");
     let start = Instant::now();
     while demo.expect(0, &["faults"]).contains("h1") || routes(&demo).contains("unreachable") {
-        assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
+        assert!(start.elapsed() < Duration::from_secs(25), "{}", routes(&demo));
     }
     let faults = demo.expect(0, &["faults", "--json"]);
     let faults: Value = serde_json::from_str(&faults).unwrap();

@@ -155,13 +155,22 @@ impl<'a> Scene<'a> {
             probes: false,
             labels: self.helper_labels(timer),
         };
-        if let Some(script) = cuts::timer(node, wanted, &self.place, self.now) {
+        let start_timer = async |now: u64| {
+            let Some(script) = cuts::timer(node, wanted, &self.place, now) else { return Ok(()) };
             let timer = self.engine.start_helper(&helper(script, &host)).await;
-            timer.map_err(|failure| impossible(&failure.to_string()))?;
-        }
+            timer.map(drop).map_err(|failure| impossible(&failure.to_string()))
+        };
+        // The timer starts first, so that a cut also ends if this command is killed.
+        let start = Instant::now();
+        start_timer(self.now).await?;
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
+        // On a busy machine, the timer may have fired before the script added the route.
+        let now = self.now + start.elapsed().as_secs();
+        if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
+            start_timer(now).await?;
+        }
         let asked = wanted.iter().filter(|cut| cut.node == node && cut.mode != Mode::Unplug);
         let asked: BTreeSet<(u8, Mode)> = asked.map(|cut| (cut.peer, cut.mode)).collect();
         match code == 0 && cuts::routed(&lines, &self.place) == asked {
