@@ -299,17 +299,19 @@ async fn sequential_and_batched_reads_return_same_entries() {
     let handle = begin(&site, &[]).await;
     healthy(&[&handle], 1).await;
     let text = "x".repeat(20_000);
-    for n in 0..200 {
+    for n in 0..300 {
         assert!(put(&handle.store, &format!("/test/many/{n}"), &text).await, "{n}");
     }
     assert!(put(&handle.store, "/test/one/a", "1").await);
     let store = EtcdStore::new(Endpoints::new(vec![site.client_url()], None, true));
     let prefixes = ["/test/one/", "/test/none/", "/test/many/"].map(str::to_owned);
     let (once, revision) = store.read_many(&prefixes).await.unwrap();
-    assert_eq!(once.iter().map(Vec::len).collect::<Vec<_>>(), [1, 0, 200]);
+    assert_eq!(once.iter().map(Vec::len).collect::<Vec<_>>(), [1, 0, 300]);
     let (in_turn, later) = store.read_one_by_one(&prefixes).await.unwrap();
     assert!(in_turn == once, "the entries differ");
     assert!(later >= revision, "{later} {revision}");
+    let paged = store.ranges(&prefixes).await.unwrap();
+    assert!(paged.iter().map(|one| &one.entries).eq(&once), "the paged entries differ");
     stop_all([handle]).await;
 }
 

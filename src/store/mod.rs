@@ -145,6 +145,14 @@ pub trait Store: Send + Sync {
     /// Returns all entries whose keys start with `prefix`, which can also be a single key. The read
     /// is linearizable.
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError>;
+    /// Returns the entries below each prefix. No snapshot is older than an earlier one in the list.
+    async fn ranges(&self, prefixes: &[String]) -> Result<Vec<Snapshot>, StoreError> {
+        let mut snapshots = Vec::new();
+        for prefix in prefixes {
+            snapshots.push(self.range(prefix).await?);
+        }
+        Ok(snapshots)
+    }
     /// Does the same as [`Store::range`], but leaves the values empty.
     async fn keys(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         let mut all = self.range(prefix).await?;

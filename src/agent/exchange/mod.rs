@@ -23,7 +23,7 @@ use crate::exchange::roster::interest::Interest;
 use crate::exchange::{ExportTopic, Exports, Site};
 use crate::ident::HostName;
 use crate::seal::PrivateKey;
-use crate::store::{Store, StoreError};
+use crate::store::{Snapshot, Store, StoreError};
 
 mod body_fetcher;
 mod cache;
@@ -254,23 +254,31 @@ impl ExchangeTasks {
 /// # Errors
 /// The store does not answer, or rejects the request.
 pub async fn read_all(store: &dyn Store) -> Result<Exports, StoreError> {
-    let mut roster = Roster::default();
-    let prefixes = [
+    Ok(exports_of(store.ranges(&export_prefixes()).await?))
+}
+
+/// The prefixes of all keys that decide which exports are live.
+pub(crate) fn export_prefixes() -> [String; 4] {
+    [
         names::records_prefix(),
         names::publishers_prefix(),
         names::presence_prefix(),
         names::hosts_prefix(),
-    ];
-    for prefix in prefixes {
-        let snapshot = store.range(&prefix).await?;
-        roster.replace(&prefix, snapshot);
+    ]
+}
+
+/// Returns the live exports, given one snapshot for each of [`export_prefixes`].
+pub(crate) fn exports_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Exports {
+    let mut roster = Roster::default();
+    for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
+        roster.replace(prefix, snapshot);
     }
     // Include what a host has written so far, even if it has not finished.
     let open: Vec<HostName> = roster.incomplete().map(|(host, _)| host.clone()).collect();
     for host in open {
         roster.accept(&host);
     }
-    Ok(roster.exports())
+    roster.exports()
 }
 
 /// The current time in seconds since 1970.

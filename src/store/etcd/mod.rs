@@ -11,6 +11,7 @@ use etcd_client::{
     Client, Compare as EtcdCompare, CompareOp, Error as EtcdError, GetOptions, KeyValue,
     PutOptions, ResponseHeader, Txn as EtcdTxn, TxnOp, TxnOpResponse,
 };
+use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -32,6 +33,11 @@ pub(crate) use endpoints::{read_cluster_key, requires_root};
 const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
+/// The most entries of a prefix that is read together with other prefixes. This covers one record
+/// per host in most clusters. Records of maximum size make an answer of 16 MiB.
+const SHARED_PAGE: i64 = 256;
+/// For etcd, a limit of 0 means all entries.
+const NO_LIMIT: i64 = 0;
 /// The target size of a page, estimated from the entries of the previous one.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than an election, including the time to
@@ -98,13 +104,32 @@ impl EtcdStore {
         &self,
         prefixes: &[String],
     ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
-        match self.read_in_transaction(prefixes).await {
-            Err(error) if is_database_full(&error) => self.read_one_by_one(prefixes).await,
-            answer => answer,
-        }
+        self.read_together(prefixes, NO_LIMIT).await
     }
 
-    /// Does the same with one request per prefix and without a transaction.
+    /// Reads all prefixes with one request. A prefix with more than `limit` entries is read again,
+    /// in pages.
+    async fn read_together(
+        &self,
+        prefixes: &[String],
+        limit: i64,
+    ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
+        let (lists, revision) = match self.read_in_transaction(prefixes, limit).await {
+            Err(error) if is_database_full(&error) => return self.read_one_by_one(prefixes).await,
+            answer => answer?,
+        };
+        let whole = prefixes.iter().zip(lists).map(|(prefix, list)| async move {
+            match list {
+                Some(entries) => Ok(entries),
+                None => {
+                    self.pages(prefix, GetOptions::new(), revision).await.map(|all| all.entries)
+                }
+            }
+        });
+        Ok((try_join_all(whole).await?, revision))
+    }
+
+    /// Reads like [`EtcdStore::read_many`], but with one request per prefix.
     ///
     /// # Errors
     /// See [`StoreError`].
@@ -121,15 +146,19 @@ impl EtcdStore {
         Ok((lists, revision))
     }
 
+    /// Returns `None` for each prefix with more than `limit` entries.
     async fn read_in_transaction(
         &self,
         prefixes: &[String],
-    ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
+        limit: i64,
+    ) -> Result<(Vec<Option<Vec<Entry>>>, i64), StoreError> {
         tracing::trace!(?prefixes, "read at once");
         self.call(async |client: Client| {
             let gets: Vec<TxnOp> = prefixes
                 .iter()
-                .map(|p| TxnOp::get(p.as_str(), Some(GetOptions::new().with_prefix())))
+                .map(|p| {
+                    TxnOp::get(p.as_str(), Some(GetOptions::new().with_prefix().with_limit(limit)))
+                })
                 .collect();
             let mut kv = client.kv_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
             let answer = kv.txn(EtcdTxn::new().and_then(gets)).await?;
@@ -137,8 +166,10 @@ impl EtcdStore {
                 .op_responses()
                 .into_iter()
                 .map(|response| match response {
-                    TxnOpResponse::Get(get) => get.kvs().iter().map(entry).collect(),
-                    _ => Vec::new(),
+                    TxnOpResponse::Get(get) if !get.more() => {
+                        Some(get.kvs().iter().map(entry).collect())
+                    }
+                    _ => None,
                 })
                 .collect();
             Ok((answer.header().cloned(), (lists, revision(answer.header()))))
@@ -236,6 +267,11 @@ impl EtcdStore {
 impl Store for EtcdStore {
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         self.pages(prefix, GetOptions::new(), 0).await
+    }
+
+    async fn ranges(&self, prefixes: &[String]) -> Result<Vec<Snapshot>, StoreError> {
+        let (lists, revision) = self.read_together(prefixes, SHARED_PAGE).await?;
+        Ok(lists.into_iter().map(|entries| Snapshot { entries, revision }).collect())
     }
 
     async fn keys(&self, prefix: &str) -> Result<Snapshot, StoreError> {
