@@ -18,14 +18,13 @@ use crate::processes::usage::Usage;
 
 /// How many agents follow deploys. Three of them vote.
 const AGENTS: [usize; 2] = [3, 100];
-/// The files of a deploy, and the size of the first version of each. Each later one is a byte
-/// longer.
+/// The number of files in a timed deploy, and their size. Each deploy adds a byte to each file.
 const SMALL: (usize, usize) = (10, 1_000);
-/// The same for the deploys that need memory.
+/// The number and size of the files in the memory measurement.
 const LARGE: (usize, usize) = (1, 1 << 20);
-/// How many of these there are.
+/// The number of deploys in the memory measurement.
 const MANY: usize = 300;
-/// All hosts have reported their progress by then.
+/// The pause before a measurement, so that all hosts are idle.
 const QUIET: Duration = Duration::from_secs(2);
 /// The keys of the deploys' data and of their records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
@@ -90,7 +89,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
         // When the record of a deploy is stored, agents begin.
         let records = watch(&member, KEYS[1], KEYS[1])?;
-        let mut stored = Vec::new();
+        let (mut stored, mut ended) = (Vec::new(), Vec::new());
         let (agents, least) = bench.both(
             || {
                 std::thread::sleep(QUIET);
@@ -98,6 +97,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
                 while records.try_recv().is_ok() {}
                 let (began, start) = (SystemTime::now(), Instant::now());
                 deploy(bench, &hosts, &site)?;
+                ended.push(start.elapsed());
                 let record = records.try_recv().context("no record was stored")?;
                 stored.push(record.saturating_duration_since(start));
                 let applied = site.applied(&hosts).context("a host lacks a file")?;
@@ -114,8 +114,38 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         pair(&name, agents, least, "2 times the script");
         row(&format!("{name}, stored"), stored, "");
         row(&format!("{name}, then applied"), after, "");
+        row(&format!("{name}, command ends"), ended, "");
+        let folder = bench.fresh()?;
+        replace_files(&folder, count)?;
+        let files = bench.times(|| {
+            std::thread::sleep(QUIET);
+            replace_files(&folder, count)
+        })?;
+        row(&format!("{name}, files alone"), files, "");
     }
     Ok(())
+}
+
+/// Replaces the files of this many hosts with all processors, without agents or etcd. The script
+/// writes no files, so this measures the part of a deploy that it leaves out.
+fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
+    let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
+    let replace = |first: usize| -> std::io::Result<()> {
+        for host in (first..hosts).step_by(threads) {
+            let folder = folder.join(host.to_string());
+            fs::create_dir_all(&folder)?;
+            for n in 0..SMALL.0 {
+                fs::write(folder.join("draft"), [b'x'; SMALL.1])?;
+                fs::rename(folder.join("draft"), folder.join(format!("f{n}")))?;
+            }
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let all: Vec<_> = (0..threads).map(|first| scope.spawn(move || replace(first))).collect();
+        all.into_iter().try_for_each(|one| one.join().expect("writing files does not panic"))
+    })?;
+    Ok(start.elapsed())
 }
 
 /// Deploys a directory from the first host, and waits until all hosts have converged.

@@ -108,15 +108,14 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     println!("{:28} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
         bench.programs.timers = (name == "G16").then_some(SHORT);
-        if ["A25", "A27"].contains(&name) {
-            // These rows may run their agents as several users. Those users cannot read the private
-            // keys, so the agents run without TLS.
-            bench.programs.certificates = None;
-        }
+        // These rows may run their agents as several users. Those users cannot read the private
+        // keys, so the agents run without TLS.
+        let unused = bench.programs.certificates.take_if(|_| ["A25", "A27"].contains(&name));
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();
             return Err(why.context(format!("{name}: the logs and data are in {}", kept.display())));
         }
+        bench.programs.certificates = unused.or(bench.programs.certificates);
     }
     Ok(ExitCode::SUCCESS)
 }
