@@ -51,11 +51,23 @@ impl Agent {
     /// Reports to the engine whether all exports and disk writes are complete, if that has
     /// changed. The convergence timer starts only when they are.
     pub(super) async fn report_completeness(&mut self) {
-        let complete = self.has_exchanged() && self.is_on_disk();
+        let complete = self.has_exchanged() && self.is_on_disk() && self.is_deploy_saved();
         if complete != self.convergence.is_complete {
             self.convergence.is_complete = complete;
             self.feed(Event::Complete(complete)).await;
         }
+    }
+
+    fn is_deploy_saved(&self) -> bool {
+        let running = self.graph_file.source.deploy.as_ref();
+        self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
+    }
+
+    /// Reports to the trial of a new deploy whether all resources have run.
+    pub(super) fn report_deploy_activity(&self) {
+        let Some(deploys) = &self.deploys else { return };
+        let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
+        deploys.report_activity(self.graph_file.source.deploy.as_ref(), is_idle);
     }
 
     fn is_on_disk(&self) -> bool {
@@ -111,6 +123,9 @@ impl Agent {
                 StoreState::Stale => "the store does not answer".to_owned(),
                 StoreState::Syncing => "the store has not been read yet".to_owned(),
             });
+        }
+        if all.is_empty() && !self.is_deploy_saved() {
+            all.push("the store has not answered since the new deploy was applied".to_owned());
         }
         if !self.is_on_disk() {
             all.push("changes are being written to the disks (--durable)".to_owned());

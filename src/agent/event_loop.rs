@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::EXIT_FAILED;
 use super::convergence::Convergence;
-use super::deploys::{DeployFollower, Prepared};
+use super::deploys::{DeployEvent, DeployFollower};
 use super::desired::DesiredState;
 use super::exchange::{Exchange, ExchangeEvent};
 use super::executor::{Executor, ExecutorEvent, ExecutorNews};
@@ -59,7 +59,7 @@ pub(super) struct Agent {
 enum LoopEvent {
     Executor(ExecutorEvent),
     FileRead(Loaded),
-    Deploy(Prepared),
+    Deploy(DeployEvent),
     Exchange(ExchangeEvent),
     Cluster,
     Request(Request),
@@ -84,7 +84,7 @@ impl Agent {
             let event = tokio::select! {
                 event = self.executor.next() => LoopEvent::Executor(event),
                 loaded = self.graph_file.next() => LoopEvent::FileRead(loaded),
-                prepared = next_deploy(&mut self.deploys) => LoopEvent::Deploy(prepared),
+                event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
                 event = self.exchange.next() => LoopEvent::Exchange(event),
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
                 Some(request) = self.requests.next() => LoopEvent::Request(request),
@@ -95,6 +95,7 @@ impl Agent {
             let only_reads = matches!(event, LoopEvent::Request(_));
             self.handle(event).await;
             self.executor.sync_at_rest();
+            self.report_deploy_activity();
             self.report_completeness().await;
             let end = self.log_convergence();
             self.feed_all(end).await;
@@ -116,11 +117,13 @@ impl Agent {
                 self.follow_up().await;
             }
             LoopEvent::FileRead(loaded) => self.take_file(loaded).await,
-            LoopEvent::Deploy(prepared) => self.take_deploy(prepared).await,
+            LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
             // These matter for convergence alone, which is checked after each event.
-            LoopEvent::Exchange(ExchangeEvent::Published) | LoopEvent::Cluster => {}
+            LoopEvent::Exchange(ExchangeEvent::Published)
+            | LoopEvent::Cluster
+            | LoopEvent::Deploy(DeployEvent::Saved) => {}
             LoopEvent::Request(request) => {
                 if !request.answer.is_closed() && super::requests::answer(self, request) {
                     self.exports_changed().await;
@@ -223,7 +226,7 @@ impl Agent {
 }
 
 /// Waits for the next deploy; for ever if the agent follows none.
-async fn next_deploy(deploys: &mut Option<DeployFollower>) -> Prepared {
+async fn next_deploy(deploys: &mut Option<DeployFollower>) -> DeployEvent {
     match deploys {
         Some(deploys) => deploys.next().await,
         None => std::future::pending().await,
@@ -231,7 +234,7 @@ async fn next_deploy(deploys: &mut Option<DeployFollower>) -> Prepared {
 }
 
 /// Waits for that moment, or for ever.
-async fn until(at: Option<Instant>) {
+pub(super) async fn until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,

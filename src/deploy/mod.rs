@@ -9,6 +9,7 @@ mod inputs;
 pub mod preview;
 pub mod progress;
 mod record;
+mod steps;
 
 pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
 pub use self::directory::{
@@ -19,3 +20,4 @@ pub use self::record::{
     Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of, data_prefix,
     deployer_key, id_of, key, prefix,
 };
+pub use self::steps::{Step, StepError, stages};

@@ -22,9 +22,19 @@ impl KnownHost {
         deploy.is_none_or(|deploy| deploy.is_some_and(|deploy| deploy.follows))
     }
 
+    /// Whether it is online and has reported that it follows deploys.
+    pub fn is_reporting(&self) -> bool {
+        self.online && self.record.is_some() && self.follows()
+    }
+
+    /// The deploy that it has rejected.
+    pub fn rejects(&self) -> Option<u64> {
+        Some(self.record.as_ref()?.deploy.as_ref()?.rejected.as_ref()?.id)
+    }
+
     /// The deploy that it runs.
     pub fn runs(&self) -> Option<u64> {
-        self.record.as_ref()?.deploy.as_ref()?.id
+        self.record.as_ref()?.deploy_id()
     }
 }
 
@@ -55,6 +65,8 @@ pub enum HostState {
     Silent,
     /// Its agent does not run.
     Offline,
+    /// It went offline while a command waited for it. The deploy may be the cause.
+    WentOffline,
     /// It runs a graph file of its own.
     OwnFile,
     /// Its agent does not know deploys.
@@ -88,8 +100,8 @@ impl HostState {
 
     /// Whether the host needs the attention of a person.
     pub fn is_bad(&self) -> bool {
-        use HostState::{Busy, Failed, Kept, Rejected};
-        matches!(self, Busy | Failed { .. } | Rejected { .. } | Kept(_))
+        use HostState::{Busy, Failed, Kept, Rejected, WentOffline};
+        matches!(self, Busy | Failed { .. } | Rejected { .. } | Kept(_) | WentOffline)
     }
 
     /// Whether the host has finished with its deploy, with or without success.
@@ -107,6 +119,7 @@ impl HostState {
             HostState::Kept(_) => "kept",
             HostState::Silent => "silent",
             HostState::Offline => "offline",
+            HostState::WentOffline => "went-offline",
             HostState::OwnFile => "own-file",
             HostState::TooOld => "too-old",
         }
@@ -148,14 +161,15 @@ impl HostState {
                     .to_owned()
             }
             HostState::Offline => "offline".to_owned(),
+            HostState::WentOffline => "went offline during the deploy".to_owned(),
             HostState::OwnFile => "runs its own file".to_owned(),
             HostState::TooOld => "runs a version without deploys; update it".to_owned(),
         }
     }
 }
 
-/// The states of all hosts. While those that are done have seen different exports, one of them will
-/// soon have more to do.
+/// The states of all hosts. Hosts count as busy until all of them have received the same exports,
+/// because another export can cause more work.
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,
@@ -171,6 +185,21 @@ pub fn states(
     if seen.any(|exports| Some(exports) != first) {
         let done = states.values_mut().filter(|state| state.is_done());
         done.for_each(|state| *state = HostState::Busy);
+    }
+    states
+}
+
+/// Returns the [`states`] of all hosts, and marks the hosts that went offline since `before`.
+pub fn states_since(
+    before: &BTreeMap<HostName, KnownHost>,
+    hosts: &BTreeMap<HostName, KnownHost>,
+    deploys: &Deploys,
+) -> BTreeMap<HostName, HostState> {
+    let mut states = states(hosts, deploys);
+    for (host, state) in &mut states {
+        if *state == HostState::Offline && before.get(host).is_some_and(KnownHost::is_reporting) {
+            *state = HostState::WentOffline;
+        }
     }
     states
 }
@@ -260,6 +289,17 @@ mod tests {
         let hosts = hosts.map(|(name, known)| (HostName::parse(name).unwrap(), known));
         let states = states(&BTreeMap::from(hosts), &deploys(1));
         assert!(states.values().all(|state| *state == HostState::Busy), "{states:?}");
+    }
+
+    #[test]
+    fn offline_host_is_bad_only_if_it_was_online_before() {
+        let runs = DeployStatus { follows: true, id: Some(1), ..DeployStatus::default() };
+        let h1 = HostName::parse("h1").unwrap();
+        let hosts = |online| BTreeMap::from([(h1.clone(), known(online, Some(runs.clone())))]);
+        for was_online in [false, true] {
+            let states = states_since(&hosts(was_online), &hosts(false), &deploys(2));
+            assert_eq!(states[&h1].is_bad(), was_online, "{states:?}");
+        }
     }
 
     #[test]

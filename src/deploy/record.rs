@@ -1,12 +1,17 @@
 //! The records of deploys in the store, and their keys: `deploy/ID`, `deploy-data/ID/NNNN` and
 //! `deployer`.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
 /// The format version of a record.
 const VERSION: u32 = 1;
+
+/// The default of `--return-after`. Elections and restarts of voters take less time.
+const RETURN_AFTER_SECONDS: u32 = 120;
 
 /// The size of a piece of the data. A transaction of etcd holds at most 1.5 MiB.
 pub const PIECE_BYTES: usize = 500 << 10;
@@ -39,6 +44,9 @@ pub struct DeployRecord {
     /// Set when the deploy was rolled back. No host runs it from then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<RolledBack>,
+    /// The seconds of `--return-after`. See [`DeployRecord::return_limit`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub return_after: Option<u32>,
 }
 
 /// The state of a git checkout.
@@ -76,8 +84,16 @@ impl DeployRecord {
     /// Creates a record for these data.
     pub fn new(sha256: &str, size: u64, files: u64, by: &str, at: u64) -> Self {
         let (sha256, by) = (sha256.to_owned(), by.to_owned());
-        let (on, message, git, rolled_back) = (None, None, None, None);
-        DeployRecord { v: VERSION, sha256, size, files, on, by, at, message, git, rolled_back }
+        let (v, on, message, git, rolled_back, return_after) =
+            (VERSION, None, None, None, None, None);
+        DeployRecord { v, sha256, size, files, on, by, at, message, git, rolled_back, return_after }
+    }
+
+    /// How long a host waits for the store after it has applied this deploy. Without an answer, it
+    /// returns to its previous deploy. `None` if hosts never return.
+    pub fn return_limit(&self) -> Option<Duration> {
+        let seconds = self.return_after.unwrap_or(RETURN_AFTER_SECONDS);
+        (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
     /// Encodes the record.

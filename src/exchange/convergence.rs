@@ -87,6 +87,11 @@ impl ConvergenceRecord {
         ConvergenceRecord { deploy: Some(deploy), ..self }
     }
 
+    /// The number of the deploy that the host runs.
+    pub fn deploy_id(&self) -> Option<u64> {
+        self.deploy.as_ref()?.id
+    }
+
     /// Encodes the record.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("it has text keys and writing to memory cannot fail")

@@ -66,6 +66,26 @@ impl Cluster {
         cluster
     }
 
+    /// Three hosts whose file `motd` contains "one". The directory already contains "two".
+    pub(crate) fn before_second_deploy() -> Cluster {
+        let cluster = Cluster::new();
+        cluster.manages(&["motd"]);
+        cluster.write("files/motd", "one");
+        cluster.deploy(&[]).exits(0);
+        cluster.write("files/motd", "two");
+        cluster
+    }
+
+    /// Writes a `site.yaml` with the file `motd`, and with a shell command for each of these hosts.
+    pub(crate) fn also_runs(&self, commands: &[(&str, &str)]) {
+        let mut text = self.managing(&["motd"]) + "  exec:\n";
+        for (host, cmd) in commands {
+            text +=
+                &format!("  - {{name: {host}, shell: /bin/sh, cmd: '{cmd}', hosts: [{host}]}}\n");
+        }
+        self.write("site.yaml", &text);
+    }
+
     /// Three voters.
     pub(crate) fn of_voters() -> Cluster {
         let mut cluster = Cluster::of(&[]);

@@ -8,6 +8,8 @@ mod hosts;
 mod killing;
 mod losing;
 mod rejecting;
+mod returning;
 mod sizes;
+mod steps;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,267 +1,212 @@
-//! Follows the deploys in the store, fetches the newest one that is meant for this host, and
-//! prepares it for the agent's loop.
+//! Follows the deploys in the store, and sends the right one for this host to the agent's loop.
+//!
+//! A new deploy is first on trial. It replaces the previous deploy in the state directory only when
+//! the host has reached its cluster again. If the trial fails, the host returns to the old deploy.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::storage::Storage;
-use super::{InForce, Prepared};
-use crate::agent::graph_file::read::{self, FileRefused};
+use super::reader::Reader;
+use super::{Activity, InForce, Prepared, trial};
+use crate::agent::event_loop::until;
 use crate::cluster::shell::fault;
-use crate::deploy::{self, DeployRecord, Deploys, Directory, Next, RunningDeploy};
-use crate::ident::HostName;
-use crate::spec::CollectRule;
-use crate::store::Store;
+use crate::deploy::{self, Deploys, Next, RunningDeploy};
 use crate::store::follow::{FollowEvent, follow};
 
-/// How long the newest deploy may take after the start. Then the host continues with the one in its
+/// How long a starting agent waits for the newest deploy. After that, it applies the deploy in its
 /// state directory.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause after a deploy could not be fetched or written.
 const RETRY: Duration = Duration::from_secs(1);
+/// The reason that a host reports for a deploy whose trial has failed.
+const CUT_OFF: &str = "the host lost its cluster after it applied the deploy; run `quorate deploy \
+                       rollback`, or retry the deploy with --again";
 
 pub(super) struct Follower {
     pub(super) reader: Reader,
     pub(super) prepared: mpsc::Sender<Prepared>,
     /// The graph that the agent runs.
     pub(super) in_force: watch::Receiver<InForce>,
+    pub(super) activity: watch::Receiver<Activity>,
+    /// The deploy that the agent applies if it starts without the store.
+    pub(super) saved: watch::Sender<Option<RunningDeploy>>,
     /// Counts how often an operator has accepted the current store.
     pub(super) accepted: watch::Receiver<u64>,
 }
 
-/// Fetches and reads deploys.
-#[derive(Clone)]
-pub(super) struct Reader {
-    pub(super) store: Arc<dyn Store>,
-    pub(super) host: HostName,
-    pub(super) storage: Storage,
-    /// Further collect rules, from a file of this host.
-    pub(super) rules: Arc<[CollectRule]>,
-}
-
-/// A deploy that is being fetched and read.
-struct UnderWay {
+#[derive(Default)]
+struct FollowerState {
+    /// The deploys in the store, once they have been read.
+    known: Option<Deploys>,
+    /// Whether an operator has accepted a store that lacks the running deploy.
+    accepts: bool,
+    running: Option<RunningDeploy>,
+    /// The addresses of the running deploy's inputs.
+    inputs: BTreeSet<String>,
+    /// The last deploy whose trial has failed.
+    abandoned: Option<RunningDeploy>,
+    /// The last deploy that was sent. An inner `None` means that no deploy is meant for this host.
+    sent: Option<Option<RunningDeploy>>,
+    /// The deploy that `loading` reads.
     wanted: Option<RunningDeploy>,
-    task: JoinHandle<Result<Prepared, String>>,
-}
-
-impl Drop for UnderWay {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
+    trial: Option<BoxFuture<'static, bool>>,
+    /// When to apply the saved deploy, if the agent has no graph by then.
+    fallback: Option<Instant>,
+    retry: Option<Instant>,
+    /// The last logged error.
+    trouble: String,
 }
 
 impl Follower {
     /// Runs until the agent ends.
     pub(super) async fn run(mut self) {
         let mut events = follow(self.reader.store.clone(), &deploy::prefix());
-        let (mut known, mut accepts) = (None::<Deploys>, false);
-        let mut running = self.reader.storage.running();
-        // The last deploy that was sent. An inner `None` means that there is no deploy.
-        let mut sent: Option<Option<RunningDeploy>> = None;
-        let mut under_way: Option<UnderWay> = None;
-        let mut fallback = Some(Instant::now() + PATIENCE);
-        let (mut retry, mut trouble) = (None, String::new());
-        loop {
+        let mut state = FollowerState {
+            running: self.saved.borrow().clone(),
+            abandoned: self.reader.storage.abandoned(),
+            fallback: Some(Instant::now() + PATIENCE),
+            ..FollowerState::default()
+        };
+        while !self.prepared.is_closed() {
             tokio::select! {
+                // A trial must not end after the agent has switched to another deploy.
+                biased;
+                Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
+                Ok(()) = self.accepted.changed() => state.accepts = true,
+                loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
+                passed = finished(&mut state.trial) => match passed {
+                    true => self.save(&mut state).await,
+                    false => self.abandon(&mut state).await,
+                },
+                () = until(state.fallback) => self.fall_back(&mut state).await,
+                () = until(state.retry) => state.retry = None,
                 event = events.recv() => match event {
                     None => return,
-                    Some(FollowEvent::Reset(all)) => known = Some(Deploys::new(&all.entries)),
+                    Some(FollowEvent::Reset(all)) => state.known = Some(Deploys::new(&all.entries)),
                     Some(FollowEvent::Changes(batch)) => {
-                        let known = known.get_or_insert_default();
+                        let known = state.known.get_or_insert_default();
                         batch.changes.iter().for_each(|change| known.change(change));
                     }
                     Some(FollowEvent::Lost(_)) => {}
                 },
-                Ok(()) = self.accepted.changed() => accepts = true,
-                Ok(()) = self.in_force.changed() => {
-                    let in_force = self.in_force.borrow_and_update().clone();
-                    match in_force {
-                        InForce::Deploy(deploy, inputs) => {
-                            fallback = None;
-                            running.clone_from(&deploy);
-                            let is_newest = sent.as_ref() == Some(&deploy) && under_way.is_none();
-                            self.reader.record(deploy, inputs, is_newest).await;
-                        }
-                        // There is no graph yet, so an earlier deploy is better than none.
-                        InForce::Nothing => fallback = fallback.map(|_| Instant::now()),
-                    }
-                }
-                done = finished(&mut under_way) => {
-                    let wanted = under_way.take().and_then(|one| one.wanted.clone());
-                    match done {
-                        Ok(prepared) => {
-                            sent = Some(wanted);
-                            if self.prepared.send(prepared).await.is_err() {
-                                return;
-                            }
-                        }
-                        Err(why) => {
-                            if trouble != why {
-                                tracing::warn!(error = %why, "cannot get a deploy, retrying");
-                                trouble = why;
-                            }
-                            retry = Some(Instant::now() + RETRY);
-                        }
-                    }
-                }
-                () = until(fallback) => {
-                    fallback = None;
-                    let stored = running.clone().filter(|one| sent != Some(Some(one.clone())));
-                    let is_new = running.is_none() && known.is_none();
-                    let substitute = match is_new {
-                        // A host that never had a deploy, and cannot ask for one.
-                        true => self.reader.load(None, None).await.ok(),
-                        false => self.reader.stored(stored).await,
-                    };
-                    if let Some(prepared) = substitute
-                        && self.prepared.send(prepared.into_substitute()).await.is_err()
-                    {
-                        return;
-                    }
-                }
-                () = until(retry) => retry = None,
             }
-            if retry.is_some() {
-                continue;
-            }
-            let Some(known) = &known else { continue };
-            let wanted = match known.next_for(&self.reader.host, running.as_ref(), accepts) {
-                Next::Keep if sent.is_none() => running.clone(),
-                Next::Keep => continue,
-                Next::Nothing => None,
-                Next::Run(deploy) => Some(deploy),
-            };
-            if sent.as_ref() == Some(&wanted) {
-                (accepts, under_way) = (false, None);
-            } else if under_way.as_ref().is_none_or(|one| one.wanted != wanted) {
-                let record = wanted.as_ref().and_then(|one| known.get(one.id)).cloned();
-                let task = tokio::spawn(self.reader.clone().prepare(wanted.clone(), record));
-                under_way = Some(UnderWay { wanted, task });
-            }
-        }
-    }
-}
-
-/// The result of the deploy that is being fetched; waits for ever if there is none.
-async fn finished(under_way: &mut Option<UnderWay>) -> Result<Prepared, String> {
-    match under_way {
-        Some(one) => (&mut one.task).await.unwrap_or_else(|failure| Err(failure.to_string())),
-        None => std::future::pending().await,
-    }
-}
-
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
-    }
-}
-
-impl Reader {
-    /// The deploy in the state directory, to replace a newer one that cannot be used now.
-    async fn stored(&self, deploy: Option<RunningDeploy>) -> Option<Prepared> {
-        let (storage, wanted) = (self.storage.clone(), deploy.clone()?);
-        let read = tokio::task::spawn_blocking(move || storage.data(&wanted));
-        let data = read.await.ok().flatten()?;
-        match self.load(deploy, Some(data)).await {
-            Ok(prepared) => Some(prepared),
-            Err(why) => {
-                tracing::warn!(error = %why, "cannot use the deploy in the state directory");
-                None
-            }
+            self.load_next(&mut state);
         }
     }
 
-    /// Fetches a deploy and reads the part of this host. An error means that the caller has to try
-    /// again. A deploy with mistakes is not an error.
-    async fn prepare(
-        self,
-        wanted: Option<RunningDeploy>,
-        record: Option<DeployRecord>,
-    ) -> Result<Prepared, String> {
-        let Some(deploy) = wanted else { return self.load(None, None).await };
-        let (storage, of) = (self.storage.clone(), deploy.clone());
-        let stored = tokio::task::spawn_blocking(move || storage.data(&of)).await.ok().flatten();
-        if stored.is_some() {
-            return self.load(Some(deploy), stored).await;
-        }
-        // The store does not have it any more, and neither has the disk.
-        let record = record.ok_or_else(|| format!("deploy {} is gone", deploy.id))?;
-        let fetched = super::fetch(&*self.store, &deploy, &record).await;
-        match fetched.map_err(|error| error.to_string())? {
-            Ok(directory) => {
-                fault::point("deploy-fetched");
-                let (storage, id, data) = (self.storage.clone(), deploy.id, directory.clone());
-                let save = tokio::task::spawn_blocking(move || storage.save(id, &data));
-                let saved = save.await.unwrap_or_else(|failure| Err(io::Error::other(failure)));
-                saved.map_err(|why| format!("cannot write to the state directory: {why}"))?;
-                fault::point("deploy-saved");
-                self.load(Some(deploy), Some(directory)).await
-            }
-            Err(why) => {
-                let loaded = Err(FileRefused::new(format!("deploy {}: {why}", deploy.id)));
-                let (deploy, inputs) = (Some(deploy), BTreeSet::new());
-                Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
-            }
-        }
-    }
-
-    /// Reads the graph file of this host, and writes the input files that it names. The error is
-    /// one of the disk.
-    async fn load(
-        &self,
-        deploy: Option<RunningDeploy>,
-        data: Option<Directory>,
-    ) -> Result<Prepared, String> {
-        let Reader { storage, host, rules, .. } = self.clone();
-        let read = move || {
-            let (inputs, trouble) = (Mutex::new(BTreeSet::new()), Mutex::new(None));
-            let path_of = |relative: &str| {
-                let input = data.as_ref().and_then(|one| one.input(relative));
-                let input = input.ok_or_else(|| format!("{relative} is not in the deploy"))?;
-                let mut inputs = inputs.lock().unwrap_or_else(PoisonError::into_inner);
-                let place = storage.place(&input).map_err(|why| {
-                    let why = format!("cannot write {relative} to the state directory: {why}");
-                    *trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
-                    why
-                })?;
-                inputs.insert(input.address);
-                let end = if relative.ends_with('/') { "/" } else { "" };
-                let place = place.to_str().ok_or("the state directory has no UTF-8 name")?;
-                Ok(format!("{place}{end}"))
-            };
-            let loaded = read::of_directory(data.as_ref(), &host, &path_of, &rules);
-            let trouble = trouble.into_inner().unwrap_or_else(PoisonError::into_inner);
-            let inputs = inputs.into_inner().unwrap_or_else(PoisonError::into_inner);
-            trouble.map_or(Ok((loaded, inputs)), Err)
+    /// Starts to load the deploy that this host should run, unless the agent already has it.
+    fn load_next(&self, state: &mut FollowerState) {
+        let (Some(known), None) = (&state.known, state.retry) else { return };
+        let wanted = match known.next_for(&self.reader.host, state.running.as_ref(), state.accepts)
+        {
+            Next::Keep if state.sent.is_none() => state.running.clone(),
+            Next::Keep => return,
+            Next::Nothing => None,
+            Next::Run(deploy) => Some(deploy),
         };
-        let read = tokio::task::spawn_blocking(read).await;
-        let (loaded, inputs) = read.map_err(|failure| failure.to_string())??;
-        fault::point("deploy-loaded");
-        let loaded = loaded.map(|(mut source, warnings)| {
-            source.forget_text();
-            source.deploy.clone_from(&deploy);
-            (source, warnings)
-        });
-        Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
-    }
-
-    /// Records what the agent runs. With `clean`, also removes what nobody needs any more.
-    async fn record(&self, deploy: Option<RunningDeploy>, inputs: BTreeSet<String>, clean: bool) {
-        let storage = self.storage.clone();
-        let record = move || storage.record(deploy.as_ref(), &inputs, clean);
-        let recorded = tokio::task::spawn_blocking(record).await;
-        fault::point("deploy-recorded");
-        if let Err(error) = recorded.unwrap_or_else(|failure| Err(io::Error::other(failure))) {
-            let problem = "cannot save the deploy; after a restart, the agent needs the store";
-            tracing::warn!(%error, "{problem}");
+        if state.sent.as_ref() == Some(&wanted) {
+            (state.accepts, state.loading) = (false, None);
+        } else if state.loading.is_none() || state.wanted != wanted {
+            let record = wanted.as_ref().and_then(|one| known.get(one.id)).cloned();
+            state.loading = Some(match &wanted {
+                Some(deploy) if wanted == state.abandoned => {
+                    Box::pin(std::future::ready(Ok(Prepared::rejected(deploy, CUT_OFF.to_owned()))))
+                }
+                _ => Box::pin(self.reader.clone().prepare(wanted.clone(), record)),
+            });
+            state.wanted = wanted;
         }
     }
+
+    async fn loaded(&self, state: &mut FollowerState, loaded: Result<Prepared, String>) {
+        match loaded {
+            Ok(prepared) => self.send(state, prepared).await,
+            Err(why) => {
+                if state.trouble != why {
+                    tracing::warn!(error = %why, "cannot get a deploy, retrying");
+                    state.trouble = why;
+                }
+                state.retry = Some(Instant::now() + RETRY);
+            }
+        }
+    }
+
+    async fn send(&self, state: &mut FollowerState, prepared: Prepared) {
+        if !prepared.is_substitute {
+            state.sent = Some(prepared.deploy.clone());
+        }
+        // This fails only if the agent has ended, and then the loop ends too.
+        drop(self.prepared.send(prepared).await);
+    }
+
+    /// Starts the trial of the deploy that the agent now runs, or saves it without a trial.
+    async fn graph_changed(&mut self, state: &mut FollowerState) {
+        let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
+            // The agent has rejected its first deploy. The saved deploy is better than no graph.
+            state.fallback = state.fallback.map(|_| Instant::now());
+            return;
+        };
+        (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
+        // A first deploy has nothing to return to, and a host must never undo a rollback.
+        let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
+        let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
+        state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
+            let limit = state.known.as_ref()?.get(deploy.id)?.return_limit()?;
+            let (store, activity) = (self.reader.store.clone(), self.activity.clone());
+            Some(Box::pin(trial::passes(store, deploy, activity, limit)))
+        });
+        if state.trial.is_none() {
+            self.save(state).await;
+        }
+    }
+
+    /// Saves the running deploy for the next start of the agent.
+    async fn save(&self, state: &mut FollowerState) {
+        let (deploy, inputs) = (state.running.clone(), state.inputs.clone());
+        let is_newest = state.sent.as_ref() == Some(&deploy) && state.loading.is_none();
+        self.reader.save(move |disk| disk.record(deploy.as_ref(), &inputs, is_newest)).await;
+        fault::point("deploy-recorded");
+        self.saved.send_replace(state.running.clone());
+    }
+
+    /// Returns to the saved deploy. The host rejects the running deploy from now on.
+    async fn abandon(&self, state: &mut FollowerState) {
+        let Some(deploy) = state.running.clone() else { return };
+        let (id, saved) = (deploy.id, self.saved.borrow().clone());
+        let Some(previous) = self.reader.stored(saved).await else {
+            tracing::error!(id, "cluster lost after a deploy; cannot read the previous deploy");
+            return self.save(state).await;
+        };
+        tracing::error!(id, "cluster lost after a deploy, returning to the previous deploy");
+        state.abandoned = Some(deploy.clone());
+        self.reader.save(move |disk| disk.abandon(deploy)).await;
+        self.send(state, previous).await;
+    }
+
+    /// Gives the saved deploy to an agent that has no graph yet.
+    async fn fall_back(&self, state: &mut FollowerState) {
+        state.fallback = None;
+        let saved = state.running.clone().filter(|one| state.sent != Some(Some(one.clone())));
+        let substitute = match state.running.is_none() && state.known.is_none() {
+            // This host never had a deploy and cannot reach the store, so it runs an empty graph.
+            true => self.reader.load(None, None).await.ok(),
+            false => self.reader.stored(saved).await,
+        };
+        if let Some(prepared) = substitute {
+            self.send(state, prepared.into_substitute()).await;
+        }
+    }
+}
+
+/// Waits for the result of the work, and removes the work. Waits for ever if there is no work.
+async fn finished<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
+    let Some(future) = work else { return std::future::pending().await };
+    let result = future.await;
+    *work = None;
+    result
 }

@@ -3,7 +3,9 @@
 
 mod fetch;
 mod follower;
+mod reader;
 mod storage;
+mod trial;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +14,8 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::fetch::fetch;
-use self::follower::{Follower, Reader};
+use self::follower::Follower;
+use self::reader::Reader;
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
@@ -34,7 +37,13 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// The same as a substitute for a newer deploy.
+    /// A deploy that this host does not apply, with the reason.
+    fn rejected(deploy: &RunningDeploy, why: String) -> Self {
+        let (deploy, loaded) = (Some(deploy.clone()), Err(FileRefused::new(why)));
+        Prepared { deploy, inputs: BTreeSet::new(), loaded, is_substitute: false }
+    }
+
+    /// Marks this deploy as the substitute for a newer one.
     fn into_substitute(self) -> Self {
         Prepared { is_substitute: true, ..self }
     }
@@ -49,6 +58,22 @@ pub(super) enum InForce {
     Deploy(Option<RunningDeploy>, BTreeSet<String>),
 }
 
+/// Whether the agent is still applying a deploy that is not saved yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Activity {
+    Busy,
+    /// No resource of this deploy is running or pending.
+    Idle(RunningDeploy),
+}
+
+/// An event for the agent's loop.
+pub(super) enum DeployEvent {
+    /// The agent should apply this deploy.
+    Prepared(Prepared),
+    /// The running deploy has been saved, so the agent can converge.
+    Saved,
+}
+
 struct Tried {
     deploy: Option<RunningDeploy>,
     inputs: BTreeSet<String>,
@@ -59,8 +84,10 @@ struct Tried {
 pub(super) struct DeployFollower {
     prepared: mpsc::Receiver<Prepared>,
     in_force: watch::Sender<InForce>,
-    /// Whether it is not known yet which deploy this host runs. Until then, it runs no graph and
-    /// withdraws no exports.
+    activity: watch::Sender<Activity>,
+    saved: watch::Receiver<Option<RunningDeploy>>,
+    /// True until the agent knows its deploy. During this time, it runs no graph and withdraws no
+    /// exports.
     pub(super) is_undecided: bool,
     /// The newest deploy, if it cannot be used.
     pub(super) rejected: Option<RejectedDeploy>,
@@ -79,7 +106,7 @@ impl DeployFollower {
         if settings.input != Input::Empty || settings.cluster.is_none() {
             return None;
         }
-        // One place: the next deploy is fetched while the agent still compiles this one.
+        // The queue holds one deploy, which is fetched while the agent compiles the previous one.
         let (sender, prepared) = mpsc::channel(1);
         let (in_force, running) = watch::channel(InForce::Nothing);
         let reader = Reader {
@@ -88,18 +115,48 @@ impl DeployFollower {
             storage: Storage::new(state_dir),
             rules: rules.into(),
         };
-        let follower = Follower { reader, prepared: sender, in_force: running, accepted };
+        let (saves, saved) = watch::channel(reader.storage.running());
+        let activity = watch::Sender::new(Activity::Busy);
+        let follower = Follower {
+            reader,
+            prepared: sender,
+            in_force: running,
+            activity: activity.subscribe(),
+            saved: saves,
+            accepted,
+        };
         tokio::spawn(follower.run());
         let (rejected, tried) = (None, None);
-        Some(DeployFollower { prepared, in_force, is_undecided: true, rejected, tried })
+        Some(DeployFollower {
+            prepared,
+            in_force,
+            activity,
+            saved,
+            is_undecided: true,
+            rejected,
+            tried,
+        })
     }
 
-    /// The next deploy. Dropping the future loses nothing.
-    pub(super) async fn next(&mut self) -> Prepared {
-        match self.prepared.recv().await {
-            Some(prepared) => prepared,
-            None => std::future::pending().await,
+    /// Waits for the next event. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> DeployEvent {
+        tokio::select! {
+            Some(prepared) = self.prepared.recv() => DeployEvent::Prepared(prepared),
+            Ok(()) = self.saved.changed() => DeployEvent::Saved,
+            else => std::future::pending().await,
         }
+    }
+
+    /// Whether the agent would apply this deploy after a restart without the store.
+    pub(super) fn has_saved(&self, running: Option<&RunningDeploy>) -> bool {
+        self.saved.borrow().as_ref() == running
+    }
+
+    /// Reports whether all resources of the running deploy have run. Its trial waits for this.
+    pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
+        let idle = running.filter(|_| is_idle && !self.has_saved(running));
+        let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
+        self.activity.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
     }
 
     /// Records which deploy the agent tries, and returns its graph file. A substitute that comes
@@ -128,7 +185,7 @@ impl DeployFollower {
                 self.rejected = rejected;
             }
             if self.is_undecided {
-                // Also if the value is the same: the follower has to try another one.
+                // Send even an unchanged value, so that the follower tries the saved deploy.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -43,6 +43,9 @@ struct Running {
     v: u32,
     running: Option<Stored>,
     before: Option<Stored>,
+    /// The last deploy after which this host lost its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    abandoned: Option<RunningDeploy>,
 }
 
 impl Storage {
@@ -55,9 +58,25 @@ impl Storage {
         self.read().running.map(|one| one.deploy)
     }
 
+    /// The last deploy after which this host lost its cluster.
+    pub(super) fn abandoned(&self) -> Option<RunningDeploy> {
+        self.read().abandoned
+    }
+
+    /// Records that this host must not apply the deploy again.
+    pub(super) fn abandon(&self, deploy: RunningDeploy) -> io::Result<()> {
+        self.write(&Running { abandoned: Some(deploy), ..self.read() })
+    }
+
+    fn write(&self, running: &Running) -> io::Result<()> {
+        let text = serde_json::to_vec(running).map_err(io::Error::other)?;
+        self.create(&self.folder)?;
+        state_file::write(&self.folder.join(RUNNING), &text, Survives::PowerFailure)
+    }
+
     fn read(&self) -> Running {
         let path = self.folder.join(RUNNING);
-        let none = Running { v: VERSION, running: None, before: None };
+        let none = Running { v: VERSION, running: None, before: None, abandoned: None };
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return none,
@@ -110,8 +129,8 @@ impl Storage {
         Ok(home.join(input.name))
     }
 
-    /// Records the deploy that the agent runs now. With `clean`, removes what only earlier ones
-    /// needed, except for the last. A newer deploy must not be on its way then.
+    /// Records the deploy that the agent runs now. With `clean`, only the files of this deploy and
+    /// of the previous one stay. Do not pass `clean` while a newer deploy is being written.
     pub(super) fn record(
         &self,
         deploy: Option<&RunningDeploy>,
@@ -128,10 +147,8 @@ impl Storage {
             return Ok(());
         }
         let before = read.running.or(read.before);
-        let kept = Running { v: VERSION, running, before };
-        let text = serde_json::to_vec(&kept).map_err(io::Error::other)?;
-        self.create(&self.folder)?;
-        state_file::write(&self.folder.join(RUNNING), &text, Survives::PowerFailure)?;
+        let kept = Running { v: VERSION, running, before, abandoned: read.abandoned };
+        self.write(&kept)?;
         if clean { self.clean(&kept) } else { Ok(()) }
     }
 

@@ -321,12 +321,19 @@ impl Publisher {
                 let now = Instant::now();
                 let pending_since = *state.pending_since.get_or_insert(now);
                 state.busy_since = state.busy_since.or(Some(now)).filter(|_| !record.converged);
+                let has_switched = before.deploy_id() != record.deploy_id();
+                let has_exported = state.exports_written > state.convergence_written;
                 let due = match state.busy_since.filter(|_| before.converged) {
+                    // Most deploys finish within the delay, and then one write is enough.
+                    Some(since) if has_switched => since + CONVERGENCE_DELAY,
                     // New work is written at once.
                     Some(_) if before.exports == record.exports => now,
                     // After a changed export, however, all hosts would write at the same time, and
                     // most of them finish before anybody reads the records.
                     Some(since) => since + CONVERGENCE_DELAY,
+                    // A command waits for this record. After changed exports, the usual delay
+                    // applies, so that the other hosts can receive them first.
+                    None if has_switched && record.converged && !has_exported => now,
                     None => (pending_since + CONVERGENCE_DELAY).max(*at + CONVERGENCE_INTERVAL),
                 };
                 if now < due {

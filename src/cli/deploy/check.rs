@@ -104,6 +104,8 @@ pub(super) struct Change<'a> {
     pub(super) after: &'a Deploys,
     /// The number and the files of the deploy that is not in the store yet.
     pub(super) new: Option<(u64, &'a Directory)>,
+    /// Whether to list the changed resources. This needs the files of the previous deploys.
+    pub(super) lists_changes: bool,
 }
 
 /// Compiles the graph of each host before and after a change.
@@ -116,7 +118,8 @@ pub(super) async fn check(
     let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
     let mut directories = BTreeMap::new();
     let ids = hosts.iter().flat_map(|host| {
-        [&known.deploys, change.after].map(|all| all.of_host(host).map(|(id, _)| id))
+        let before = part_of(&known.deploys, host).filter(|_| change.lists_changes);
+        [before, part_of(change.after, host)]
     });
     for id in ids.flatten() {
         if directories.contains_key(&id) {
@@ -171,7 +174,13 @@ fn compare(
     for (_, parts) in directories.values() {
         checked.inputs.extend(parts.inputs.clone());
     }
-    for (host, changes) in preview::changes(&scene) {
+    let results = if change.lists_changes {
+        preview::changes(&scene)
+    } else {
+        let graphs = preview::graphs(&scene).into_iter();
+        graphs.map(|(host, graph)| (host, graph.map(|_| Vec::new()))).collect()
+    };
+    for (host, changes) in results {
         let Some(part) = part(change.after, &host) else {
             checked.changes.extend(changes.ok().map(|changes| (host, changes)));
             continue;

@@ -4,9 +4,11 @@
 mod certificate;
 mod check;
 mod connection;
+mod rollback;
 mod show;
 mod site;
 mod source;
+mod submit;
 mod wait;
 mod writer;
 
@@ -20,26 +22,29 @@ use clap::Subcommand;
 use self::check::{Change, Checked, check};
 use self::connection::{Connected, Connection};
 use self::site::{Known, read_deploys, read_directory};
-use self::writer::Writer;
 use super::agents::Which;
 use super::site::CommandError;
 use crate::agent::tell;
 use crate::deploy::preview::Difference;
 use crate::deploy::progress::{HostState, KnownHost, grouped};
-use crate::deploy::{Checkout, DeployRecord, Deploys, Directory, RolledBack, Submission};
+use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::ident::{HostName, counted, shown};
 use crate::matching::Globs;
 
-/// The deploy is stored, but a host failed, rejected it, or was not ready in time.
+/// The deploy is stored, but a host failed, rejected it, went offline, or was not ready in time.
 const EXIT_HOSTS: u8 = 6;
 /// Interrupted by a signal.
 const EXIT_INTERRUPTED: u8 = 130;
+
+/// The end of the message about a directory with mistakes.
+const NOTHING_DEPLOYED: &str = "; nothing was deployed";
 
 const EXAMPLES: &str = "\
 Examples:
   quorate deploy plan site/                  show what would change on each host
   quorate deploy site/                       deploy a directory to all hosts that run `empty`
   quorate deploy --on h1 site/               only to h1; later without --on to all hosts
+  quorate deploy --steps 1,10%,all site/     in three steps; roll back if a host fails
   quorate deploy status                      show which host runs which deploy
   quorate deploy rollback                    return to the deploy before the newest one
   quorate deploy ./status                    deploy a directory that is named like a command
@@ -50,7 +55,7 @@ are root on every host that runs `empty`.";
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 bad usage; 6 deployed, \
-but a host failed, rejected the deploy, or was not ready in time; 130 interrupted.";
+but a host failed, rejected the deploy, went offline, or was not ready in time; 130 interrupted.";
 
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
@@ -79,10 +84,20 @@ struct Submit {
     /// Only deploy to these hosts: names and patterns such as web*
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     on: Vec<String>,
+    /// Deploy to more hosts in each step, and roll back if a host fails: 1,10%,all
+    ///
+    /// Each step says how many of the online hosts run the deploy afterwards. The command selects
+    /// hosts in the order of their names. Ctrl-C pauses the deploy, and the same command continues.
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
+    steps: Vec<Step>,
+    /// Seconds until a host returns to its previous deploy if the new one cuts it off from the
+    /// cluster; 0: never [default: 120]
+    #[arg(long, value_name = "SECONDS")]
+    return_after: Option<u32>,
     /// Describe the deploy for `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Deploy a directory that was rolled back
+    /// Deploy a directory again after a rollback, or after a host rejected it
     #[arg(long)]
     again: bool,
     /// Only deploy if the newest deploy has this number; 0: if there is none
@@ -98,6 +113,19 @@ struct Output {
     /// Print one JSON document
     #[arg(long)]
     json: bool,
+}
+
+impl Output {
+    fn limit(&self) -> Duration {
+        Duration::from_secs(self.wait)
+    }
+
+    /// Prints a line of progress, unless the output is JSON.
+    fn progress(&self, text: impl std::fmt::Display) {
+        if !self.json {
+            tell(text);
+        }
+    }
 }
 
 #[derive(Subcommand)]
@@ -169,7 +197,7 @@ enum Verb {
 
 /// Runs the command. Ctrl-C ends it at once. The lock is released then, but a stored deploy stays.
 pub(super) fn run(args: Args) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(why) => {
             super::print_error(why);
@@ -217,7 +245,7 @@ async fn answer(args: Args) -> Answer {
     match verb {
         None => {
             let directory = directory.unwrap_or_default();
-            deploy(&directory, submit, &output, &connection.open().await?).await
+            submit::run(&directory, submit, &output, &connection.open().await?).await
         }
         Some(Verb::Plan { directory, on, json, connection }) => {
             plan(&directory, &on, json, &connection.open().await?).await
@@ -241,7 +269,7 @@ async fn answer(args: Args) -> Answer {
             Ok((text, 0))
         }
         Some(Verb::Rollback { to, output, connection }) => {
-            rollback(to, &output, &connection.open().await?).await
+            rollback::run(to, &output, &connection.open().await?).await
         }
     }
 }
@@ -261,7 +289,7 @@ fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandEr
         let names: Vec<&str> = follows.map(|(name, _)| name.as_str()).collect();
         if !names.iter().any(|name| pattern.matches(name)) {
             return Err(failed(format!(
-                "--on {}: no host of this name follows deploys; those that do are {}",
+                "--on {}: no host of this name follows deploys; choose from {}",
                 shown(one),
                 names.join(", ")
             )));
@@ -315,11 +343,11 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
         } else {
             tell(&checked.report);
         }
-        return Err(failed(format!("{count} in the directory; nothing was deployed")));
+        return Err(failed(format!("{count} in the directory{NOTHING_DEPLOYED}")));
     }
     if !checked.hosts.iter().any(|host| directory.graph_file(host).is_some()) {
         return Err(failed(
-            "the directory has a graph file for no host; name it site.yaml, or HOST.yaml for one \
+            "the directory has no graph file for these hosts; add site.yaml, or HOST.yaml for one \
              host",
         ));
     }
@@ -332,215 +360,13 @@ async fn plan(path: &Path, on: &[String], json: bool, connected: &Connected) -> 
     some_host_follows(&known, connected)?;
     let on = chosen(on, &known)?;
     let (id, _, after) = with_new(&known, &directory, on.clone(), &connected.by);
-    let change = Change { after: &after, new: Some((id, &directory)) };
+    let change = Change { after: &after, new: Some((id, &directory)), lists_changes: true };
     let checked = check(&*connected.store, &known, change).await?;
     accept(&checked, &directory, json)?;
     Ok((show::plan(&known, &checked, path, on.as_deref(), json), 0))
 }
 
-async fn deploy(path: &Path, submit: Submit, output: &Output, connected: &Connected) -> Answer {
-    let directory = source::read(path)?;
-    let folder = path.to_owned();
-    let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
-    let known = Known::read(&*connected.store).await?;
-    some_host_follows(&known, connected)?;
-    let on = chosen(&submit.on, &known)?;
-    let git = git.await.ok().flatten();
-    let new = New { directory, on, submit, git, json: output.json };
-    let stored = match new.submission(&known)? {
-        Submission::Nothing(id) => Stored::Before(id),
-        _ => {
-            let checked = check_new(&known, &new, connected).await?;
-            warn_about_lost_work(path, &known);
-            let writer = Writer::lock(&connected.store, &connected.by).await?;
-            let stored = store(&writer, &new, (known, checked), connected).await;
-            writer.unlock().await;
-            stored?
-        }
-    };
-    finish(&stored, output, connected).await
-}
-
-/// A directory that should be deployed.
-struct New {
-    directory: Directory,
-    on: Option<Vec<String>>,
-    submit: Submit,
-    git: Option<Checkout>,
-    json: bool,
-}
-
-impl New {
-    fn submission(&self, known: &Known) -> Result<Submission, CommandError> {
-        let terms = (self.submit.again, self.submit.after);
-        known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms).map_err(failed)
-    }
-}
-
-/// The number of the deploy with this content.
-enum Stored {
-    /// It was in the store before.
-    Before(u64),
-    Now(u64),
-}
-
-/// Stores a deploy while no other command writes.
-async fn store(
-    writer: &Writer,
-    new: &New,
-    (mut known, mut checked): (Known, Checked),
-    connected: &Connected,
-) -> Result<Stored, CommandError> {
-    // Another command may have deployed in between.
-    if read_deploys(&*connected.store).await? != known.deploys {
-        known = Known::read(&*connected.store).await?;
-        if let Submission::Nothing(id) = new.submission(&known)? {
-            return Ok(Stored::Before(id));
-        }
-        checked = check_new(&known, new, connected).await?;
-    }
-    let directory = &new.directory;
-    if !new.json {
-        let hosts = show::names(&checked.hosts);
-        tell(format_args!("checked   {directory}, no errors for {hosts}\n"));
-    }
-    match new.submission(&known)? {
-        Submission::Nothing(id) => Ok(Stored::Before(id)),
-        Submission::Extend(id, record) => {
-            writer.record(id, &record).await?;
-            Ok(Stored::Now(id))
-        }
-        Submission::Store => {
-            let (id, record, after) = with_new(&known, directory, new.on.clone(), &connected.by);
-            let (message, git) = (new.submit.message.clone(), new.git.clone());
-            let record = DeployRecord { message, git, ..record };
-            let size = directory.data().len();
-            writer.store(id, &record, directory, |bytes| show::progress(bytes, size)).await?;
-            let names: Vec<HostName> = known.hosts.keys().cloned().collect();
-            let old = after.removable(&names, &known.running());
-            // Old deploys go, and the data of uploads that were interrupted.
-            if let Err(error) = writer.clean(&after, &old).await {
-                tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
-            }
-            Ok(Stored::Now(id))
-        }
-    }
-}
-
-async fn check_new(
-    known: &Known,
-    new: &New,
-    connected: &Connected,
-) -> Result<Checked, CommandError> {
-    let (id, _, after) = with_new(known, &new.directory, new.on.clone(), &connected.by);
-    let change = Change { after: &after, new: Some((id, &new.directory)) };
-    let checked = check(&*connected.store, known, change).await?;
-    accept(&checked, &new.directory, new.json)?;
-    Ok(checked)
-}
-
-/// Warns if the checkout lacks the commit of the newest deploy.
-fn warn_about_lost_work(path: &Path, known: &Known) {
-    let Some((id, newest)) = known.deploys.newest() else { return };
-    let Some(git) = newest.git.as_ref().filter(|git| source::lacks(path, &git.commit)) else {
-        return;
-    };
-    let commit: String = git.commit.chars().take(10).collect();
-    tell(format_args!(
-        "warning: this checkout lacks commit {commit} of deploy {id} by {}; its changes are \
-         undone\n",
-        shown(&newest.by)
-    ));
-}
-
-/// Waits for the hosts of a deploy and reports their states.
-async fn finish(stored: &Stored, output: &Output, connected: &Connected) -> Answer {
-    let (id, is_new) = match stored {
-        Stored::Before(id) => (*id, false),
-        Stored::Now(id) => (*id, true),
-    };
-    if !output.json {
-        tell(match is_new {
-            true => format!("deploy {id}  stored\n"),
-            false => format!("nothing to deploy: deploy {id} has the same content\n"),
-        });
-    }
-    let known = Known::read(&*connected.store).await.ok();
-    let concerned = known.iter().flat_map(|known| {
-        let deploy = known.deploys.get(id);
-        let hosts = known.hosts.keys();
-        hosts.filter(move |host| deploy.is_none_or(|deploy| deploy.is_for(host))).cloned()
-    });
-    let states = wait_for(concerned.collect(), output, connected).await;
-    let text = match output.json {
-        true => show::document(&serde_json::json!({
-            "v": 1, "deploy": id, "stored": is_new, "hosts": show::states_json(&states.0),
-        })),
-        false => show::states(&states.0, Some(id)),
-    };
-    // If the store does not answer any more, the hosts may or may not be ready.
-    Ok((text, if known.is_none() { EXIT_HOSTS } else { states.1 }))
-}
-
-/// The states of these hosts when they are ready or the time is over, and the exit code.
-async fn wait_for(
-    hosts: BTreeSet<HostName>,
-    output: &Output,
-    connected: &Connected,
-) -> (BTreeMap<HostName, HostState>, u8) {
-    let limit = Duration::from_secs(output.wait);
-    let states = wait::wait(&connected.store, &hosts, limit).await;
-    let code = if states.values().any(HostState::is_bad) { EXIT_HOSTS } else { 0 };
-    (states, code)
-}
-
-async fn rollback(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    let store = &connected.store;
-    // Chosen before the lock: another rollback that comes first must not lead to a second one.
-    let before = read_deploys(&**store).await?;
-    let ids = before.roll_back(to).map_err(failed)?;
-    let writer = Writer::lock(store, &connected.by).await?;
-    let marked = mark(&writer, (&before, &ids), connected).await;
-    writer.unlock().await;
-    let (newest, checked) = marked?;
-    if !output.json {
-        let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
-        tell(format_args!("deploy {}  rolled back\n", ids.join(", ")));
-        tell(show::dropped(&checked));
-    }
-    let hosts: BTreeSet<HostName> = checked.hosts.iter().cloned().collect();
-    let (states, code) = wait_for(hosts, output, connected).await;
-    let text = match output.json {
-        true => show::document(&serde_json::json!({
-            "v": 1, "rolled_back": ids, "deploy": newest, "hosts": show::states_json(&states),
-        })),
-        false => show::states(&states, None),
-    };
-    Ok((text, code))
-}
-
-/// Marks deploys as rolled back. Returns the newest deploy that is left, and what changes on the
-/// hosts.
-async fn mark(
-    writer: &Writer,
-    (before, ids): (&Deploys, &[u64]),
-    connected: &Connected,
-) -> Result<(Option<u64>, Checked), CommandError> {
-    let known = Known::read(&*connected.store).await?;
-    if let Some((id, newest)) = known.deploys.newest().filter(|_| known.deploys != *before) {
-        let by = shown(&newest.by);
-        let why = "somebody else has deployed or rolled back at the same time";
-        return Err(failed(format!("{why}; deploy {id} by {by} is the newest one now")));
-    }
-    let rolled_back = Some(RolledBack { by: connected.by.clone(), at: now_seconds() });
-    let mark = |id: &u64| {
-        let record = known.deploys.get(*id)?;
-        Some((*id, DeployRecord { rolled_back: rolled_back.clone(), ..record.clone() }))
-    };
-    let records: Vec<(u64, DeployRecord)> = ids.iter().filter_map(mark).collect();
-    let after = known.deploys.with(records.clone());
-    let change = Change { after: &after, new: None };
-    let checked = check(&*connected.store, &known, change).await?;
-    writer.records(&records).await?;
-    Ok((after.newest().map(|(id, _)| id), checked))
+/// The exit code after the hosts have reached these states.
+fn exit_code(states: &BTreeMap<HostName, HostState>) -> u8 {
+    if states.values().any(HostState::is_bad) { EXIT_HOSTS } else { 0 }
 }

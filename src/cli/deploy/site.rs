@@ -1,4 +1,4 @@
-//! Reads what the store knows about deploys and hosts.
+//! Reads the deploys and the states of all hosts from the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +16,13 @@ use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
 use crate::exchange::site::policy;
 use crate::exchange::{Exports, Site};
 use crate::ident::HostName;
-use crate::store::{Store, StoreError};
+use crate::store::{Compare, Entry, Snapshot, Store, StoreError};
 
 /// The deploys and the hosts of a cluster at one moment.
 pub(super) struct Known {
     pub(super) deploys: Deploys,
+    /// The stored records of these deploys, with their revisions.
+    records: Vec<Entry>,
     pub(super) hosts: BTreeMap<HostName, KnownHost>,
     /// Labels, decommissioned hosts and the policy.
     pub(super) site: Arc<Site>,
@@ -28,18 +30,31 @@ pub(super) struct Known {
 }
 
 impl Known {
+    /// Reads everything with one request.
     pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
-        let exports = async { exchange::read_all(store).await.map_err(silent) };
-        // At the same time, because each answer needs a majority of the voters.
-        let (site, mut hosts, exports) =
-            tokio::try_join!(read_site(store), read_hosts(store), exports)?;
-        // Later than the hosts: one that runs a deploy which is not listed has kept a lost one.
-        let deploys = read_deploys(store).await?;
+        let site = [hosts_prefix(), policy::key(), users::key()];
+        let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
+        // The deploys come last, so that they include every deploy that a host has reported.
+        let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
+        let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
+        let mut next = || snapshots.next().unwrap_or_default();
+        let site = site_of(site.map(|_| next()));
+        let mut hosts = hosts_of(hosts.map(|_| next()));
+        let exports = exchange::exports_of(exchange::export_prefixes().map(|_| next()));
+        let records = next().entries;
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
         hosts.retain(|host, _| !site.is_decommissioned(host));
-        Ok(Known { deploys, hosts, site, exports })
+        Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports })
+    }
+
+    /// The conditions that hold as long as no other command has stored or changed a deploy.
+    pub(super) fn unchanged(&self) -> Vec<Compare> {
+        let next = BTreeSet::from([self.deploys.next_id([]), self.deploys.next_id(self.running())]);
+        let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
+        let same = self.records.iter().map(|one| Compare::Revision(one.key.clone(), one.revision));
+        missing.chain(same).collect()
     }
 
     /// The deploys that hosts run.
@@ -57,43 +72,45 @@ pub(super) async fn read_deploys(store: &dyn Store) -> Result<Deploys, CommandEr
     Ok(Deploys::new(&store.range(&deploy::prefix()).await.map_err(silent)?.entries))
 }
 
-async fn read_site(store: &dyn Store) -> Result<Arc<Site>, CommandError> {
+fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     let mut records = SiteRecords::default();
-    for prefix in [hosts_prefix(), policy::key()] {
-        let found = store.range(&prefix).await.map_err(silent)?;
-        records.replace(&prefix, found);
-    }
-    let users = store.range(&users::key()).await.map_err(silent)?;
+    records.replace(&hosts_prefix(), hosts);
+    records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The exports that are computed count as written by their host.
+    // The check treats each predicted export as authenticated, because its host will write it.
     let proved = record.filter(|record| record.on).map(|_| 0);
-    Ok(Arc::new(Site { proved, complete: true, ..records.grants() }))
+    Arc::new(Site { proved, complete: true, ..records.grants() })
 }
 
-/// The hosts whose agents have reported something, or run now.
-pub(super) async fn read_hosts(
-    store: &dyn Store,
-) -> Result<BTreeMap<HostName, KnownHost>, CommandError> {
-    let mut hosts: BTreeMap<HostName, KnownHost> = BTreeMap::new();
-    for entry in store.range(&keys::convergence_prefix()).await.map_err(silent)?.entries {
-        if let Some(host) = keys::convergence_of(&entry.key) {
-            hosts.entry(host).or_default().record = ConvergenceRecord::decode(&entry.value);
-        }
+/// The hosts that have reported their state, are online, or are members.
+fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, KnownHost> {
+    let mut hosts = BTreeMap::new();
+    for entry in reports.entries.iter().chain(&claims.entries) {
+        update_host(&mut hosts, &entry.key, Some(&entry.value));
     }
-    for entry in store.keys(&PerHost::Host.all()).await.map_err(silent)?.entries {
-        let name = PerHost::Host.host(&entry.key).and_then(|name| HostName::parse(&name).ok());
-        if let Some(host) = name {
-            hosts.entry(host).or_default().online = true;
-        }
-    }
-    for entry in store.range(&records::members()).await.map_err(silent)?.entries {
+    for entry in members.entries {
         let member = records::read::<MemberRecord>(&entry.value);
         if let Some(host) = member.and_then(|member| HostName::parse(&member.host).ok()) {
             hosts.entry(host).or_default();
         }
     }
-    Ok(hosts)
+    hosts
+}
+
+/// Updates a host from its convergence record or from the claim of its name. `value` is `None` if
+/// the key was deleted.
+pub(super) fn update_host(
+    hosts: &mut BTreeMap<HostName, KnownHost>,
+    key: &str,
+    value: Option<&[u8]>,
+) {
+    if let Some(host) = keys::convergence_of(key) {
+        hosts.entry(host).or_default().record = value.and_then(ConvergenceRecord::decode);
+    } else if let Some(host) = PerHost::Host.host(key).and_then(|name| HostName::parse(&name).ok())
+    {
+        hosts.entry(host).or_default().online = value.is_some();
+    }
 }
 
 /// Reads the files of a deploy.

@@ -113,6 +113,12 @@ pub(super) fn write(files: &Directory, path: &Path) -> Result<(), CommandError> 
 /// installed.
 pub(super) fn checkout(path: &Path) -> Option<Checkout> {
     let folder = if path.is_dir() { path } else { path.parent()? };
+    // Starting git costs as much time as storing a small deploy, so look for a checkout first.
+    let has_git = |folder: &Path| folder.join(GIT).exists();
+    if std::env::var_os("GIT_DIR").is_none() && !path.canonicalize().ok()?.ancestors().any(has_git)
+    {
+        return None;
+    }
     let commit = git(folder, &["rev-parse", "HEAD"])?;
     let branch = git(folder, &["symbolic-ref", "--short", "-q", "HEAD"]);
     let changed = git(folder, &["status", "--porcelain", "--", "."]);

@@ -5,80 +5,93 @@ use std::io::IsTerminal as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc::Receiver;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::site::{read_deploys, read_hosts};
+use super::site::{Known, read_deploys, update_host};
 use crate::agent::tell;
-use crate::cli::site::CommandError;
 use crate::cluster::records::keys::PerHost;
-use crate::deploy;
-use crate::deploy::progress::{self, HostState};
+use crate::deploy::progress::{self, HostState, KnownHost};
+use crate::deploy::{self, Deploys};
 use crate::exchange::records::keys;
 use crate::ident::HostName;
-use crate::store::Store;
 use crate::store::follow::{FollowEvent, follow};
+use crate::store::{Change, Store};
 
-/// After this time, a person sees what the command waits for.
-const QUIET: Duration = Duration::from_secs(1);
-/// How long an agent that runs may take until it reports something. One with `--noop` never does.
+/// The time between two lines that name the awaited hosts.
+const PROGRESS: Duration = Duration::from_secs(1);
+/// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The shortest time between two looks, each of which reads the records of all hosts.
-const PAUSE: Duration = Duration::from_millis(50);
 
-/// Waits until these hosts are ready, or until the time has passed. Returns the last states. A
-/// store that does not answer for a while is no error, because the deploy is in it already.
+type Hosts = BTreeMap<HostName, KnownHost>;
+
+/// Waits until these hosts are ready, or until the time has passed. Returns their last states.
+///
+/// `before` is the cluster before the command's change, and `deploys` includes the change. A store
+/// that does not answer is not an error, because the change is already stored.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
-    hosts: &BTreeSet<HostName>,
+    (before, mut deploys): (&Known, Deploys),
+    awaited: &BTreeSet<HostName>,
     limit: Duration,
 ) -> BTreeMap<HostName, HostState> {
     let (start, mut shown) = (Instant::now(), String::new());
-    let prefixes = [keys::convergence_prefix(), deploy::prefix(), PerHost::Host.all()];
-    let mut news = prefixes.map(|prefix| follow(store.clone(), &prefix));
-    let mut states = hosts.iter().map(|host| (host.clone(), HostState::Busy)).collect();
+    let prefixes = [keys::convergence_prefix(), PerHost::Host.all(), deploy::prefix()];
+    let [mut reports, mut claims, mut records] = prefixes.map(|one| follow(store.clone(), &one));
+    let (mut hosts, mut tick) = (before.hosts.clone(), PROGRESS);
     loop {
-        let left = limit.saturating_sub(start.elapsed());
-        if let Ok(Ok(found)) = timeout(left, look(&**store, hosts)).await {
-            states = found;
-        }
-        let is_awaited = |state: &HostState| match state {
+        hosts.retain(|host, _| awaited.contains(host));
+        let states = progress::states_since(&before.hosts, &hosts, &deploys);
+        let pending = states.iter().filter(|(_, state)| match state {
             HostState::Silent => start.elapsed() < SILENCE,
-            state => *state == HostState::Busy,
-        };
-        let awaited = states.iter().filter(|(_, state)| is_awaited(state));
-        let awaited: Vec<&str> = awaited.map(|(host, _)| host.as_str()).collect();
-        if awaited.is_empty() || start.elapsed() >= limit {
+            state => **state == HostState::Busy,
+        });
+        let pending: Vec<&str> = pending.map(|(host, _)| host.as_str()).collect();
+        let Some(left) = limit.checked_sub(start.elapsed()) else { return states };
+        if pending.is_empty() {
+            // A host's report can arrive before the record of the newer deploy that it names.
+            if states.values().any(|state| matches!(state, HostState::Kept(_)))
+                && let Ok(Ok(newer)) = timeout(left, read_deploys(&**store)).await
+                && newer != deploys
+            {
+                deploys = newer;
+                continue;
+            }
             return states;
         }
-        let now = format!("waiting   for {}\n", awaited.join(", "));
-        if start.elapsed() > QUIET && now != shown && std::io::stderr().is_terminal() {
-            tell(&now);
-            shown = now;
+        tokio::select! {
+            Some(event) = reports.recv() => update_hosts(&mut hosts, event, |it| it.record = None),
+            Some(event) = claims.recv() => update_hosts(&mut hosts, event, |it| it.online = false),
+            Some(event) = records.recv() => match event {
+                FollowEvent::Reset(all) => deploys = Deploys::new(&all.entries),
+                FollowEvent::Changes(new) => new.changes.iter().for_each(|one| deploys.change(one)),
+                FollowEvent::Lost(_) => {}
+            },
+            () = sleep_until(start + tick.min(limit)) => {
+                tick += PROGRESS;
+                let line = format!("waiting   for {}\n", pending.join(", "));
+                if line != shown && std::io::stderr().is_terminal() {
+                    tell(&line);
+                    shown = line;
+                }
+            }
         }
-        // The time limit serves the line above, and hosts that stay silent.
-        let left = limit.saturating_sub(start.elapsed()).min(QUIET);
-        drop(timeout(left, any(&mut news)).await);
-        tokio::time::sleep(PAUSE).await;
-        // The next look sees all changes until then.
-        news.iter_mut().for_each(|one| while one.try_recv().is_ok() {});
     }
 }
 
-async fn look(
-    store: &dyn Store,
-    hosts: &BTreeSet<HostName>,
-) -> Result<BTreeMap<HostName, HostState>, CommandError> {
-    let mut known = read_hosts(store).await?;
-    known.retain(|host, _| hosts.contains(host));
-    Ok(progress::states(&known, &read_deploys(store).await?))
-}
-
-/// Waits for a change of anything that the states depend on.
-async fn any([first, second, third]: &mut [Receiver<FollowEvent>; 3]) {
-    tokio::select! {
-        _ = first.recv() => {}
-        _ = second.recv() => {}
-        _ = third.recv() => {}
+/// Applies the event of one watch. `clear` resets the field that this watch provides.
+fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
+    let changes = match event {
+        FollowEvent::Reset(all) => {
+            hosts.values_mut().for_each(clear);
+            all.entries.into_iter().map(Change::Put).collect()
+        }
+        FollowEvent::Changes(batch) => batch.changes,
+        FollowEvent::Lost(_) => return,
+    };
+    for change in changes {
+        match change {
+            Change::Put(entry) => update_host(hosts, &entry.key, Some(&entry.value)),
+            Change::Delete { key } => update_host(hosts, &key, None),
+        }
     }
 }

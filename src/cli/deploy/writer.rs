@@ -1,5 +1,7 @@
-//! Writes deploys to the store. Only one command writes at a time: it holds a key with a lease, and
-//! every write has the condition that it still holds this key.
+//! Writes deploys to the store, one command at a time.
+//!
+//! A small deploy is one transaction and needs no lock. For several transactions, a command takes
+//! the lock, which is a key with a lease. Each transaction checks that the command still holds it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -7,12 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::task::AbortHandle;
 
-use super::site::silent;
+use super::site::{Known, read_deploys, silent};
 use crate::agent::tell;
 use crate::cli::site::CommandError;
-use crate::deploy::{self, DeployRecord, Deploys, Directory, PIECE_BYTES};
+use crate::deploy::{self, DeployRecord, PIECE_BYTES};
 use crate::ident::shown;
-use crate::store::{Change, Compare, LeaseId, Op, Store, Txn};
+use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, StoreError, Txn};
 
 /// How long the lock survives a command that was killed.
 const LEASE: Duration = Duration::from_secs(30);
@@ -22,8 +24,8 @@ const RELEASE: Duration = Duration::from_secs(2);
 const RENEWAL: Duration = Duration::from_secs(10);
 /// How many pieces are written together. A transaction of etcd holds at most 1.5 MiB.
 const PIECES: usize = 2;
-/// How many keys are deleted together. A transaction of etcd holds at most 128 operations.
-const DELETIONS: usize = 100;
+/// The most conditions or deletions in one transaction. etcd allows 128.
+const OPERATIONS: usize = 100;
 
 /// The value of the lock.
 #[derive(Serialize, Deserialize)]
@@ -57,36 +59,46 @@ pub(super) struct Writer {
 impl Writer {
     /// Waits until no other command writes.
     pub(super) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
-        let key = deploy::deployer_key();
-        let holder = Holder { by: by.to_owned(), run: uuid::Uuid::new_v4().to_string() };
-        let value =
-            serde_json::to_vec(&holder).map_err(|why| CommandError::failed(why.to_string()))?;
         let mut is_reported = false;
         loop {
-            let lease = store.grant(LEASE).await.map_err(silent)?;
-            let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
-            let txn = Txn { when: vec![Compare::Missing(key.clone())], then: vec![put] };
-            store.txn(txn).await.map_err(silent)?;
-            // An earlier attempt may have succeeded although its answer was lost.
-            let found = store.range(&key).await.map_err(silent)?;
-            let entry = found.entries.iter().find(|entry| entry.key == key);
-            if let Some(entry) = entry.filter(|entry| entry.value == value) {
-                let renewal = tokio::spawn(renew(store.clone(), lease)).abort_handle();
-                let held = Some((store.clone(), lease));
-                *HELD.lock().unwrap_or_else(PoisonError::into_inner) = held;
-                return Ok(Writer { store: store.clone(), revision: entry.revision, renewal });
+            let other = match Writer::try_lock(store, by).await? {
+                Ok(writer) => return Ok(writer),
+                Err(other) => other,
+            };
+            let Some(entry) = other.entries.first() else { continue };
+            if !is_reported {
+                let other = serde_json::from_slice::<Holder>(&entry.value);
+                let other = other.map_or_else(|_| "another command".to_owned(), |one| one.by);
+                tell(format_args!("waiting   for {}, who is deploying\n", shown(&other)));
+                is_reported = true;
             }
-            drop(store.revoke(lease).await);
-            if let Some(entry) = entry {
-                if !is_reported {
-                    let other = serde_json::from_slice::<Holder>(&entry.value);
-                    let other = other.map_or_else(|_| "another command".to_owned(), |one| one.by);
-                    tell(format_args!("waiting   for {}, who is deploying\n", shown(&other)));
-                    is_reported = true;
-                }
-                wait_for_removal(&**store, &key, found.revision + 1).await?;
-            }
+            wait_for_removal(&**store, &entry.key, other.revision + 1).await?;
         }
+    }
+
+    /// Takes the lock if it is free. The inner error has the lock of the other command, unless that
+    /// command has just released it.
+    async fn try_lock(
+        store: &Arc<dyn Store>,
+        by: &str,
+    ) -> Result<Result<Self, Snapshot>, CommandError> {
+        let key = deploy::deployer_key();
+        let holder = Holder { by: by.to_owned(), run: uuid::Uuid::new_v4().to_string() };
+        let value = serde_json::to_vec(&holder).map_err(super::failed)?;
+        let lease = store.grant(LEASE).await.map_err(silent)?;
+        *HELD.lock().unwrap_or_else(PoisonError::into_inner) = Some((store.clone(), lease));
+        let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
+        let txn = Txn { when: vec![Compare::Missing(key.clone())], then: vec![put] };
+        store.txn(txn).await.map_err(silent)?;
+        // An earlier attempt may have succeeded although its answer was lost.
+        let mut found = store.range(&key).await.map_err(silent)?;
+        found.entries.retain(|entry| entry.key == key);
+        let Some(entry) = found.entries.first().filter(|entry| entry.value == value) else {
+            release().await;
+            return Ok(Err(found));
+        };
+        let renewal = tokio::spawn(renew(store.clone(), lease)).abort_handle();
+        Ok(Ok(Writer { store: store.clone(), revision: entry.revision, renewal }))
     }
 
     /// Lets other commands write.
@@ -110,66 +122,116 @@ impl Writer {
     /// Writes the data of a deploy, and then its record. `progress` gets the written bytes.
     pub(super) async fn store(
         &self,
-        id: u64,
-        record: &DeployRecord,
-        directory: &Directory,
+        upload: &Upload<'_>,
         progress: impl Fn(usize),
     ) -> Result<(), CommandError> {
-        let pieces: Vec<(u64, &[u8])> = (0..).zip(directory.data().chunks(PIECE_BYTES)).collect();
-        let mut written = 0;
-        for some in pieces.chunks(PIECES) {
-            let put = |(at, piece): &(u64, &[u8])| Op::Put {
-                key: deploy::data_key(id, *at),
-                value: piece.to_vec(),
-                lease: None,
-            };
-            self.write(some.iter().map(put).collect()).await?;
-            written += some.iter().map(|(_, piece)| piece.len()).sum::<usize>();
+        let (mut pieces, mut written) = (upload.pieces(), 0);
+        while written < upload.data.len() {
+            self.write(pieces.by_ref().take(PIECES).collect()).await?;
+            written = upload.data.len().min(written + PIECES * PIECE_BYTES);
             progress(written);
         }
-        self.record(id, record).await
-    }
-
-    /// Writes the record of a deploy. Hosts act on it.
-    pub(super) async fn record(&self, id: u64, record: &DeployRecord) -> Result<(), CommandError> {
-        let (key, value) = (deploy::key(id), record.encode());
-        let written = self.write(vec![Op::Put { key, value, lease: None }]).await;
-        written.map_err(|error| CommandError {
-            sentence: format!(
-                "{}; deploy {id} may be stored, see `quorate deploy status`",
-                error.sentence
-            ),
-            ..error
-        })
+        let record = put_record(upload.id, &upload.record);
+        self.write(vec![record]).await.map_err(|error| upload.uncertain(error))
     }
 
     /// Writes several records at once.
     pub(super) async fn records(&self, all: &[(u64, DeployRecord)]) -> Result<(), CommandError> {
-        let put = |(id, record): &(u64, DeployRecord)| Op::Put {
-            key: deploy::key(*id),
-            value: record.encode(),
-            lease: None,
-        };
-        self.write(all.iter().map(put).collect()).await
+        self.write(all.iter().map(|(id, record)| put_record(*id, record)).collect()).await
     }
 
-    /// Removes these deploys, and data that belong to no deploy.
-    pub(super) async fn clean(&self, deploys: &Deploys, old: &[u64]) -> Result<(), CommandError> {
-        let keys = self.store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
-        let unused = keys.into_iter().filter(|entry| {
-            let Some((id, piece)) = deploy::data_of(&entry.key) else { return true };
-            // An interrupted upload may have had the same number and more data.
-            let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
-            !deploys.is_known(id) || old.contains(&id) || is_extra
-        });
-        // The records go first, so that no host finds a deploy without its data.
-        let records = old.iter().map(|id| deploy::key(*id));
-        let keys: Vec<String> = records.chain(unused.map(|entry| entry.key)).collect();
-        for some in keys.chunks(DELETIONS) {
+    async fn delete_unused(&self, known: &Known) -> Result<(), CommandError> {
+        for some in unused_keys(&*self.store, known).await?.chunks(OPERATIONS) {
             self.write(some.iter().map(|key| Op::Delete { key: key.clone() }).collect()).await?;
         }
         Ok(())
     }
+}
+
+/// A deploy to write.
+pub(super) struct Upload<'a> {
+    pub(super) id: u64,
+    pub(super) record: DeployRecord,
+    /// Empty if the data are already stored and only the record changes.
+    pub(super) data: &'a [u8],
+}
+
+impl Upload<'_> {
+    fn pieces(&self) -> impl Iterator<Item = Op> {
+        (0..).zip(self.data.chunks(PIECE_BYTES)).map(|(at, piece)| Op::Put {
+            key: deploy::data_key(self.id, at),
+            value: piece.to_vec(),
+            lease: None,
+        })
+    }
+
+    /// Writes the deploy in one transaction. Returns `false` if it is too large, if another command
+    /// holds the lock, or if the deploys have changed since `known` was read.
+    pub(super) async fn store_without_lock(
+        &self,
+        store: &dyn Store,
+        known: &Known,
+    ) -> Result<bool, CommandError> {
+        let mut when = known.unchanged();
+        if self.data.len() > PIECES * PIECE_BYTES || when.len() > OPERATIONS {
+            return Ok(false);
+        }
+        when.push(Compare::Missing(deploy::deployer_key()));
+        let then = self.pieces().chain([put_record(self.id, &self.record)]).collect();
+        let committed = store.txn(Txn { when, then }).await.map_err(|error| match error {
+            StoreError::Refused(_) => silent(error),
+            _ => self.uncertain(silent(error)),
+        })?;
+        if committed.applied || !committed.repeated {
+            return Ok(committed.applied);
+        }
+        // An earlier attempt may have succeeded although its answer was lost.
+        let deploys = read_deploys(store).await.map_err(|error| self.uncertain(error))?;
+        Ok(deploys.get(self.id) == Some(&self.record))
+    }
+
+    /// Adds to an error that the write may have succeeded.
+    fn uncertain(&self, error: CommandError) -> CommandError {
+        let (why, id) = (&error.sentence, self.id);
+        let sentence = format!("{why}; deploy {id} may be stored, see `quorate deploy status`");
+        CommandError { sentence, ..error }
+    }
+}
+
+fn put_record(id: u64, record: &DeployRecord) -> Op {
+    Op::Put { key: deploy::key(id), value: record.encode(), lease: None }
+}
+
+/// Removes old deploys and the data of interrupted uploads. If another command holds the lock, the
+/// removal is left to a later deploy.
+pub(super) async fn clean(
+    store: &Arc<dyn Store>,
+    by: &str,
+    known: &Known,
+) -> Result<(), CommandError> {
+    if unused_keys(&**store, known).await?.is_empty() {
+        return Ok(());
+    }
+    let Ok(writer) = Writer::try_lock(store, by).await? else { return Ok(()) };
+    let deleted = writer.delete_unused(known).await;
+    writer.unlock().await;
+    deleted
+}
+
+/// The keys of deploys that the known hosts no longer need, and of data without a deploy.
+async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
+    let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
+    let deploys = read_deploys(store).await?;
+    let hosts: Vec<_> = known.hosts.keys().cloned().collect();
+    let old = deploys.removable(&hosts, &known.running());
+    let unused = data.into_iter().filter(|entry| {
+        let Some((id, piece)) = deploy::data_of(&entry.key) else { return true };
+        // An interrupted upload may have had the same number and more data.
+        let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
+        !deploys.is_known(id) || old.contains(&id) || is_extra
+    });
+    // The records are deleted first, so that no host finds a deploy without its data.
+    Ok(old.iter().map(|id| deploy::key(*id)).chain(unused.map(|entry| entry.key)).collect())
 }
 
 impl Drop for Writer {

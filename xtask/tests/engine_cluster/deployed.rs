@@ -1,7 +1,9 @@
 //! `up --deploy` and `deploy` send a directory of this machine to nodes without a graph file.
 
 use std::fs;
+use std::time::Duration;
 
+use super::faults::until;
 use super::{Named, engine_there};
 
 #[test]
@@ -30,4 +32,43 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     assert!(text.contains("site.yaml") && text.contains("nothing was deployed"), "{text}");
     let left = demo.expect(0, &["exec", "h1", "--", "ls /etc/quorate"]);
     assert!(!left.contains("deploy"), "{left}");
+}
+
+/// Nodes may not change their own routes. So the deploy writes a file, and the test acts as the
+/// firewall that reads it.
+#[test]
+fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
+    const LIMIT: Duration = Duration::from_secs(60);
+    if !engine_there("a deploy that cuts the network") {
+        return;
+    }
+    let (demo, home) = (Named::new("return"), tempfile::tempdir().unwrap());
+    let directory = home.path().to_str().unwrap();
+    let shows = |node: &str, command: &str, text: &str| {
+        until(&demo, 0, LIMIT, &["exec", node, "--", &format!("{command} | grep '{text}'")]);
+    };
+    let site = "graph: site\nresources:\n  file:\n  - {name: /tmp/firewall, content: open}\n";
+    fs::write(home.path().join("site.yaml"), site).unwrap();
+    demo.expect(0, &["up", "--wait", "60s", "--deploy", directory]);
+
+    let reload = "until test -e /tmp/reloaded; do sleep 1; done";
+    let reload = format!("  exec:\n  - {{name: reload, shell: /bin/sh, cmd: '{reload}'}}\n");
+    fs::write(home.path().join("site.yaml"), site.replace("open", "closed") + &reload).unwrap();
+    demo.expect(6, &["deploy", directory, "--on", "h1", "--return-after", "5", "--wait", "0"]);
+    shows("h1", "cat /tmp/firewall", "closed");
+    demo.expect(0, &["isolate", "h1"]);
+    demo.expect(0, &["exec", "h1", "--", "touch /tmp/reloaded"]);
+    shows("h2", "quorate deploy status", "h1  *offline");
+    shows("h2", "quorate deploy status", "h2 h3  *converged on deploy 1");
+    for node in ["h2", "h3"] {
+        assert_eq!(demo.expect(0, &["exec", node, "--", "cat /tmp/firewall"]).trim(), "open");
+    }
+
+    shows("h1", "cat /tmp/firewall", "open");
+    demo.expect(0, &["heal"]);
+    shows(
+        "h2",
+        "quorate deploy status",
+        "h1  *rejected, keeps deploy 1: the host lost its cluster",
+    );
 }

@@ -1,0 +1,123 @@
+//! Reads a deploy from the store or from the state directory, and prepares its graph file.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::Prepared;
+use super::storage::Storage;
+use crate::agent::graph_file::read;
+use crate::cluster::shell::fault;
+use crate::deploy::{DeployRecord, Directory, RunningDeploy};
+use crate::ident::HostName;
+use crate::spec::CollectRule;
+use crate::store::Store;
+
+/// Fetches and reads deploys.
+#[derive(Clone)]
+pub(super) struct Reader {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) host: HostName,
+    pub(super) storage: Storage,
+    /// Further collect rules, from a file of this host.
+    pub(super) rules: Arc<[CollectRule]>,
+}
+
+impl Reader {
+    /// The deploy in the state directory, to replace a newer one that cannot be used now.
+    pub(super) async fn stored(&self, deploy: Option<RunningDeploy>) -> Option<Prepared> {
+        let (storage, wanted) = (self.storage.clone(), deploy.clone()?);
+        let read = tokio::task::spawn_blocking(move || storage.data(&wanted));
+        let data = read.await.ok().flatten()?;
+        match self.load(deploy, Some(data)).await {
+            Ok(prepared) => Some(prepared),
+            Err(why) => {
+                tracing::warn!(error = %why, "cannot use the deploy in the state directory");
+                None
+            }
+        }
+    }
+
+    /// Fetches a deploy and reads the part of this host. An error means that the caller has to try
+    /// again. A deploy with mistakes is not an error.
+    pub(super) async fn prepare(
+        self,
+        wanted: Option<RunningDeploy>,
+        record: Option<DeployRecord>,
+    ) -> Result<Prepared, String> {
+        let Some(deploy) = wanted else { return self.load(None, None).await };
+        let (storage, of) = (self.storage.clone(), deploy.clone());
+        let stored = tokio::task::spawn_blocking(move || storage.data(&of)).await.ok().flatten();
+        if stored.is_some() {
+            return self.load(Some(deploy), stored).await;
+        }
+        // Without a record, the deploy is neither in the store nor on the disk.
+        let record = record.ok_or_else(|| format!("deploy {} is gone", deploy.id))?;
+        let fetched = super::fetch(&*self.store, &deploy, &record).await;
+        match fetched.map_err(|error| error.to_string())? {
+            Ok(directory) => {
+                fault::point("deploy-fetched");
+                let (storage, id, data) = (self.storage.clone(), deploy.id, directory.clone());
+                let save = tokio::task::spawn_blocking(move || storage.save(id, &data));
+                let saved = save.await.unwrap_or_else(|failure| Err(io::Error::other(failure)));
+                saved.map_err(|why| format!("cannot write to the state directory: {why}"))?;
+                fault::point("deploy-saved");
+                self.load(Some(deploy), Some(directory)).await
+            }
+            Err(why) => Ok(Prepared::rejected(&deploy, format!("deploy {}: {why}", deploy.id))),
+        }
+    }
+
+    /// Reads the graph file of this host, and writes the input files that it names. Fails if
+    /// they cannot be written.
+    pub(super) async fn load(
+        &self,
+        deploy: Option<RunningDeploy>,
+        data: Option<Directory>,
+    ) -> Result<Prepared, String> {
+        let Reader { storage, host, rules, .. } = self.clone();
+        let read = move || {
+            let (inputs, trouble) = (Mutex::new(BTreeSet::new()), Mutex::new(None));
+            let path_of = |relative: &str| {
+                let input = data.as_ref().and_then(|one| one.input(relative));
+                let input = input.ok_or_else(|| format!("{relative} is not in the deploy"))?;
+                let mut inputs = inputs.lock().unwrap_or_else(PoisonError::into_inner);
+                let place = storage.place(&input).map_err(|why| {
+                    let why = format!("cannot write {relative} to the state directory: {why}");
+                    *trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
+                    why
+                })?;
+                inputs.insert(input.address);
+                let end = if relative.ends_with('/') { "/" } else { "" };
+                let place = place.to_str().ok_or("the state directory has no UTF-8 name")?;
+                Ok(format!("{place}{end}"))
+            };
+            let loaded = read::of_directory(data.as_ref(), &host, &path_of, &rules);
+            let trouble = trouble.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let inputs = inputs.into_inner().unwrap_or_else(PoisonError::into_inner);
+            trouble.map_or(Ok((loaded, inputs)), Err)
+        };
+        let read = tokio::task::spawn_blocking(read).await;
+        let (loaded, inputs) = read.map_err(|failure| failure.to_string())??;
+        fault::point("deploy-loaded");
+        let loaded = loaded.map(|(mut source, warnings)| {
+            source.forget_text();
+            source.deploy.clone_from(&deploy);
+            (source, warnings)
+        });
+        Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
+    }
+
+    /// Changes the state directory on a thread that may block. A failure is only logged.
+    pub(super) async fn save(
+        &self,
+        change: impl FnOnce(Storage) -> io::Result<()> + Send + 'static,
+    ) {
+        let storage = self.storage.clone();
+        let saved = tokio::task::spawn_blocking(move || change(storage)).await;
+        if let Err(error) = saved.unwrap_or_else(|failure| Err(io::Error::other(failure))) {
+            let problem = "cannot save the deploy; after a restart, the agent needs the store";
+            tracing::warn!(%error, "{problem}");
+        }
+    }
+}

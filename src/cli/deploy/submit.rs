@@ -1,0 +1,256 @@
+//! `quorate deploy DIRECTORY` checks a directory, stores it, and waits for the hosts. With
+//! `--steps`, it repeats this for more and more hosts.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::{Value as Json, json};
+
+use super::check::{Change, Checked, check};
+use super::connection::Connected;
+use super::site::{Known, read_deploys};
+use super::wait::wait;
+use super::writer::{self, Upload, Writer};
+use super::{
+    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, exit_code, failed, rollback, show,
+    some_host_follows, source, with_new,
+};
+use crate::agent::tell;
+use crate::cli::site::CommandError;
+use crate::deploy::progress::HostState;
+use crate::deploy::{self, Checkout, DeployRecord, Deploys, Directory, Submission};
+use crate::ident::{HostName, shown};
+
+pub(super) async fn run(
+    path: &Path,
+    mut submit: Submit,
+    output: &Output,
+    connected: &Connected,
+) -> Answer {
+    let directory = source::read(path)?;
+    let folder = path.to_owned();
+    let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
+    let known = Known::read(&*connected.store).await?;
+    some_host_follows(&known, connected)?;
+    let (on, steps) = (chosen(&submit.on, &known)?, std::mem::take(&mut submit.steps));
+    let git = git.await.ok().flatten();
+    let new = NewDeploy { directory, on, submit, git, output, connected };
+    if let Submission::Nothing(_) = new.submission(&known)? {
+        return Ok(new.apply(known).await?.answer(output));
+    }
+    let checked = new.check(&known).await?;
+    if new.git.is_some() {
+        warn_about_lost_work(path, &known);
+    }
+    let hosts = show::names(&checked.hosts);
+    output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.directory));
+    if steps.is_empty() {
+        return Ok(new.apply(known).await?.answer(output));
+    }
+    let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
+    // A host without a graph file would pass every step.
+    let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
+    let online: Vec<HostName> = hosts.filter(is_reporting).collect();
+    let begun = known.deploys.newest().map(|(_, record)| record);
+    let begun = begun.filter(|record| record.sha256 == new.directory.sha256());
+    let stages = deploy::stages(&steps, online, begun).map_err(failed)?;
+    new.apply_in_stages(stages).await
+}
+
+/// A directory to deploy, with the options of the command.
+struct NewDeploy<'a> {
+    directory: Directory,
+    on: Option<Vec<String>>,
+    submit: Submit,
+    git: Option<Checkout>,
+    output: &'a Output,
+    connected: &'a Connected,
+}
+
+/// A stored deploy and the states of its hosts.
+struct Applied {
+    id: u64,
+    /// Whether this command wrote its record.
+    is_new: bool,
+    states: BTreeMap<HostName, HostState>,
+}
+
+impl Applied {
+    fn json(&self) -> Json {
+        let hosts = show::states_json(&self.states);
+        json!({"v": 1, "deploy": self.id, "stored": self.is_new, "hosts": hosts})
+    }
+
+    fn text(&self) -> String {
+        show::states(&self.states, Some(self.id))
+    }
+
+    fn answer(&self, output: &Output) -> (String, u8) {
+        let text = if output.json { show::document(&self.json()) } else { self.text() };
+        (text, exit_code(&self.states))
+    }
+}
+
+impl NewDeploy<'_> {
+    fn submission(&self, known: &Known) -> Result<Submission, CommandError> {
+        let terms = (self.submit.again, self.submit.after);
+        let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
+        let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
+        Ok(match submission.map_err(failed)? {
+            // A host tries a rejected directory again only if it gets a new number.
+            Submission::Nothing(id) | Submission::Extend(id, _)
+                if self.submit.again && is_rejected(id) =>
+            {
+                Submission::Store
+            }
+            submission => submission,
+        })
+    }
+
+    /// Fails if the directory has a mistake for one of its hosts.
+    async fn check(&self, known: &Known) -> Result<Checked, CommandError> {
+        let (id, _, after) = with_new(known, &self.directory, self.on.clone(), &self.connected.by);
+        let change =
+            Change { after: &after, new: Some((id, &self.directory)), lists_changes: false };
+        let checked = check(&*self.connected.store, known, change).await?;
+        accept(&checked, &self.directory, self.output.json)?;
+        Ok(checked)
+    }
+
+    /// Stores the checked directory and waits for its hosts.
+    async fn apply(&self, mut known: Known) -> Result<Applied, CommandError> {
+        let Connected { store, by, .. } = self.connected;
+        let (id, deploys) = self.store(&mut known).await?;
+        let is_new = deploys != known.deploys;
+        self.output.progress(match is_new {
+            true => format!("deploy {id}  stored\n"),
+            false => format!("nothing to deploy: deploy {id} has the same content\n"),
+        });
+        let is_meant = |host: &&HostName| deploys.get(id).is_some_and(|one| one.is_for(host));
+        let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
+        let states = wait(store, (&known, deploys), &hosts, self.output.limit()).await;
+        if is_new && let Err(error) = writer::clean(store, by, &known).await {
+            tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
+        }
+        Ok(Applied { id, is_new, states })
+    }
+
+    /// Stores the directory. Returns the number of its deploy, and all deploys afterwards.
+    async fn store(&self, known: &mut Known) -> Result<(u64, Deploys), CommandError> {
+        let Connected { store, by, .. } = self.connected;
+        let (mut id, mut upload) = self.upload(known)?;
+        if let Some(first) = &upload
+            && !first.store_without_lock(&**store, known).await?
+        {
+            let writer = Writer::lock(store, by).await?;
+            let stored = self.store_with_lock(&writer, known).await;
+            writer.unlock().await;
+            (id, upload) = stored?;
+        }
+        Ok((id, known.deploys.with(upload.map(|upload| (id, upload.record)))))
+    }
+
+    async fn store_with_lock(
+        &self,
+        writer: &Writer,
+        known: &mut Known,
+    ) -> Result<(u64, Option<Upload<'_>>), CommandError> {
+        // Another command may have deployed since the check.
+        if read_deploys(&*self.connected.store).await? != known.deploys {
+            *known = Known::read(&*self.connected.store).await?;
+            self.check(known).await?;
+        }
+        let (id, upload) = self.upload(known)?;
+        if let Some(upload) = &upload {
+            writer.store(upload, |bytes| show::progress(bytes, upload.data.len())).await?;
+        }
+        Ok((id, upload))
+    }
+
+    /// Returns the number of the deploy, and the write that it needs, if any.
+    fn upload(&self, known: &Known) -> Result<(u64, Option<Upload<'_>>), CommandError> {
+        let (id, mut record, data) = match self.submission(known)? {
+            Submission::Nothing(id) => return Ok((id, None)),
+            Submission::Extend(id, record) => (id, *record, &[][..]),
+            Submission::Store => {
+                let (id, record, _) =
+                    with_new(known, &self.directory, self.on.clone(), &self.connected.by);
+                let (message, git) = (self.submit.message.clone(), self.git.clone());
+                (id, DeployRecord { message, git, ..record }, self.directory.data())
+            }
+        };
+        record.return_after = self.submit.return_after.or(record.return_after);
+        Ok((id, Some(Upload { id, record, data })))
+    }
+
+    /// Deploys to the hosts of each stage. Rolls the deploy back after a stage in which a host
+    /// fails.
+    async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> Answer {
+        let (all, count) = (self.on.clone(), stages.len());
+        let mut last: Option<Applied> = None;
+        for (number, hosts) in (1..).zip(stages) {
+            self.on = hosts.or_else(|| all.clone());
+            let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
+            self.output.progress(last.as_ref().map(Applied::text).unwrap_or_default());
+            self.output.progress(format_args!("step {number}    of {count}: {hosts}\n"));
+            let applied = self.apply_stage().await.map_err(|error| match &last {
+                Some(last) => unfinished(last.id, &error),
+                None => error,
+            })?;
+            if exit_code(&applied.states) != 0 {
+                return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
+            }
+            // Later steps must not replace a deploy or a rollback of somebody else.
+            (self.submit.after, self.submit.again) = (Some(applied.id), false);
+            last = Some(applied);
+        }
+        Ok(last.map(|applied| applied.answer(self.output)).unwrap_or_default())
+    }
+
+    /// Checks the directory again before it is stored, because the hosts outside this stage still
+    /// have their old exports.
+    async fn apply_stage(&self) -> Result<Applied, CommandError> {
+        let known = Known::read(&*self.connected.store).await?;
+        self.check(&known).await?;
+        self.apply(known).await
+    }
+
+    /// Rolls back the deploy of a failed stage.
+    async fn undo(&self, stage: &Applied) -> Answer {
+        self.output.progress(stage.text());
+        let before = read_deploys(&*self.connected.store).await?;
+        if before.newest().is_none_or(|(id, _)| id != stage.id) {
+            return Err(failed("somebody else has deployed or rolled back at the same time"));
+        }
+        let ids = [stage.id];
+        let (_, states) = rollback::roll_back((&before, &ids), self.output, self.connected).await?;
+        if !self.output.json {
+            return Ok((show::states(&states, None), EXIT_HOSTS));
+        }
+        let mut document = stage.json();
+        document["rolled_back"] = json!(ids);
+        document["hosts_after_rollback"] = show::states_json(&states);
+        Ok((show::document(&document), EXIT_HOSTS))
+    }
+}
+
+/// Describes an error that came after some hosts had received the deploy.
+fn unfinished(id: u64, error: &CommandError) -> CommandError {
+    let why = error.sentence.trim_end_matches(super::NOTHING_DEPLOYED);
+    let next = "`quorate deploy status` shows which hosts run it";
+    CommandError { code: EXIT_HOSTS, sentence: format!("deploy {id} is unfinished: {why}; {next}") }
+}
+
+/// Warns if the checkout lacks the commit of the newest deploy.
+fn warn_about_lost_work(path: &Path, known: &Known) {
+    let Some((id, newest)) = known.deploys.newest() else { return };
+    let Some(git) = newest.git.as_ref().filter(|git| source::lacks(path, &git.commit)) else {
+        return;
+    };
+    let commit: String = git.commit.chars().take(10).collect();
+    tell(format_args!(
+        "warning: this checkout lacks commit {commit} of deploy {id} by {}; this deploy undoes \
+         that commit\n",
+        shown(&newest.by)
+    ));
+}

@@ -1,0 +1,129 @@
+//! Selects the hosts for each step of `quorate deploy --steps`.
+
+use std::str::FromStr;
+
+use thiserror::Error;
+
+use super::DeployRecord;
+use crate::ident::HostName;
+
+/// How many hosts run a deploy after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// This number of hosts.
+    Count(usize),
+    /// This percentage of the online hosts, rounded up.
+    Percent(usize),
+    /// All hosts, including hosts that are offline or join later.
+    All,
+}
+
+/// Why a deploy cannot be made in steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum StepError {
+    /// The text is not a step.
+    #[error("expected a number above 0, a percentage from 1% to 100%, or `all`, as in 1,10%,all")]
+    Invalid,
+    /// No host could show whether the deploy works.
+    #[error("--steps needs an online host to try the deploy on; see `quorate deploy status`")]
+    NoHost,
+}
+
+impl FromStr for Step {
+    type Err = StepError;
+
+    fn from_str(text: &str) -> Result<Self, StepError> {
+        let text = text.trim();
+        let percent = text.strip_suffix('%').map(|number| number.trim_end().parse());
+        match (percent, text.parse()) {
+            _ if text.eq_ignore_ascii_case("all") => Ok(Step::All),
+            (Some(Ok(100)), _) => Ok(Step::All),
+            (Some(Ok(percent @ 1..100)), _) => Ok(Step::Percent(percent)),
+            (None, Ok(count @ 1..)) => Ok(Step::Count(count)),
+            _ => Err(StepError::Invalid),
+        }
+    }
+}
+
+/// Returns the hosts that run the deploy after each step. `None` means all hosts. Steps that add no
+/// host are left out.
+///
+/// `begun` is the same deploy, if an earlier command has stored it for some hosts. The first stage
+/// then consists of these hosts, so that the deploy continues only if they are healthy.
+///
+/// # Errors
+/// No host is online.
+pub fn stages(
+    steps: &[Step],
+    mut online: Vec<HostName>,
+    begun: Option<&DeployRecord>,
+) -> Result<Vec<Option<Vec<String>>>, StepError> {
+    if online.is_empty() {
+        return Err(StepError::NoHost);
+    }
+    // A deploy for all hosts is not paused. It is being repeated from the start.
+    let begun = begun.filter(|record| record.on.is_some());
+    let has_it = |host: &HostName| begun.is_some_and(|record| record.is_for(host));
+    online.sort_by_cached_key(|host| (!has_it(host), host.clone()));
+    let earlier = Step::Count(online.iter().take_while(|host| has_it(host)).count());
+    let (mut stages, mut reached) = (Vec::new(), 0);
+    for step in [earlier].iter().chain(steps) {
+        let count = match *step {
+            Step::Count(count) => count.min(online.len()),
+            Step::Percent(percent) => (online.len() * percent.min(100)).div_ceil(100),
+            Step::All => {
+                stages.push(None);
+                break;
+            }
+        };
+        if count > reached {
+            stages.push(Some(online.iter().take(count).map(HostName::to_string).collect()));
+            reached = count;
+        }
+    }
+    Ok(stages)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The stages for hosts whose names have one letter.
+    fn shown(steps: &str, hosts: &str, begun: Option<&str>) -> Result<String, StepError> {
+        let steps: Vec<Step> = steps.split(',').map(str::parse).collect::<Result<_, _>>()?;
+        let hosts = hosts.chars().map(|name| HostName::parse(&name.to_string()).unwrap());
+        let begun = begun.map(|on| DeployRecord {
+            on: Some(on.chars().map(String::from).collect()),
+            ..DeployRecord::new("ab", 1, 1, "ann@h1", 1)
+        });
+        let stages = stages(&steps, hosts.collect(), begun.as_ref())?.into_iter();
+        let texts = stages.map(|hosts| hosts.map_or_else(|| "*".to_owned(), |all| all.concat()));
+        Ok(texts.collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn each_stage_adds_hosts() {
+        for (steps, wanted) in [
+            ("1,50%,all", "a abc *"),
+            (" 1, 50 % ,ALL", "a abc *"),
+            ("1,10%,100%", "a *"),
+            ("2,1,9", "ab abcde"),
+            ("all,1", "*"),
+        ] {
+            assert_eq!(shown(steps, "edcba", None).unwrap(), wanted, "{steps}");
+        }
+    }
+
+    #[test]
+    fn paused_deploy_continues_with_the_hosts_that_have_it() {
+        assert_eq!(shown("1,3,all", "abcde", Some("db")).unwrap(), "bd bda *");
+    }
+
+    #[test]
+    fn invalid_steps_and_offline_clusters_are_rejected() {
+        for text in ["", "0", "0%", "101%", "-1", "1.5", "%", "5%%", "h1", "99999999999999999999"] {
+            assert_eq!(shown(text, "a", None), Err(StepError::Invalid), "{text}");
+        }
+        assert_eq!(shown("1,all", "", None), Err(StepError::NoHost));
+    }
+}

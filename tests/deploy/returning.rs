@@ -1,0 +1,66 @@
+//! A host that loses the store after a new deploy returns to its previous deploy.
+//!
+//! Here the store fails. The toolkit's tests cut the network of a container instead.
+
+use std::fs;
+
+use crate::cluster::Cluster;
+use crate::support::{LONG, wait_with};
+
+/// Deploys to h2, and stops the only voter before the last resource of h2 ends.
+fn lose_store_during_deploy(return_after: &str) -> Cluster {
+    let mut cluster = Cluster::before_second_deploy();
+    let command = "touch OUT/h2/new; until test -e OUT/h2/go; do sleep 0.05; done";
+    cluster.also_runs(&[("h2", command)]);
+    cluster.deploy(&["--on", "h2", "--return-after", return_after, "--wait", "0"]).exits(6);
+    cluster.gets("h2", "motd", "two");
+    cluster.kill("h1");
+    let is_closed = || std::net::TcpStream::connect(("127.0.0.1", cluster.hosts[0].client)).err();
+    wait_with(LONG, || "etcd ends".to_owned(), is_closed);
+    fs::write(cluster.path("h2", "go"), "").expect("a file");
+    cluster
+}
+
+#[test]
+fn return_restores_changed_files_and_leaves_new_ones() {
+    let cluster = lose_store_during_deploy("2");
+    cluster.gets("h2", "motd", "one");
+    assert_eq!(cluster.file("h2", "new").as_deref(), Some(""));
+}
+
+#[test]
+fn returned_host_rejects_the_deploy_until_it_is_repeated() {
+    let mut cluster = lose_store_during_deploy("2");
+    cluster.gets("h2", "motd", "one");
+    cluster.kill("h2");
+    cluster.start(&["h1", "h2"]);
+    cluster.agent("h2").until(LONG, |status| status["deploy"]["id"] == 1);
+    cluster.until("h2 rejects", |states| states.get("h2").is_some_and(|it| it == "rejected"));
+    cluster.deploy(&["--on", "h2"]).exits(6).says("lost its cluster").says("--again");
+    assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
+    cluster.deploy(&["--on", "h2", "--again"]).exits(0).says("deploy 3  stored");
+    assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
+}
+
+#[test]
+fn short_outage_causes_no_return() {
+    let mut cluster = lose_store_during_deploy("120");
+    cluster.start(&["h1"]);
+    cluster.all_converge();
+    assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
+}
+
+#[test]
+fn deploy_without_a_return_converges_without_the_store() {
+    let cluster = lose_store_during_deploy("0");
+    let is_done = |status: &serde_json::Value| status["converged"] == true;
+    cluster.agent("h2").until(LONG, |status| is_done(status) && status["deploy"]["id"] == 2);
+}
+
+#[test]
+fn slow_resource_causes_no_return() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.also_runs(&[("h2", "sleep 5")]);
+    cluster.deploy(&["--return-after", "2"]).exits(0);
+    cluster.all_have("motd", "two");
+}

@@ -1,0 +1,85 @@
+//! `--steps` deploys to more and more hosts, and rolls back when a host fails.
+
+use std::fs;
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::cluster::{Cluster, Said};
+
+#[test]
+fn steps_reach_all_hosts_in_order_with_one_deploy() {
+    let cluster = Cluster::before_second_deploy();
+    let commands = ["h1", "h2", "h3"].map(|host| (host, format!("echo {host} >>OUT/h1/order")));
+    cluster.also_runs(&commands.each_ref().map(|(host, command)| (*host, command.as_str())));
+    let said = cluster.deploy(&["--steps", "1,50%,all"]).exits(0);
+    said.says("of 3: h1\n").says("of 3: h1, h2\n").says("h1 h2 h3  converged");
+    assert_eq!(cluster.file("h1", "order").as_deref(), Some("h1\nh2\nh3\n"));
+    assert_eq!(cluster.stored()[0], [1, 2]);
+    cluster.deploy(&[]).exits(0).says("nothing to deploy");
+}
+
+#[test]
+fn failed_step_is_rolled_back_and_spares_later_hosts() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.also_runs(&[("h2", "exit 1")]);
+    let untouched = cluster.since("h3", "motd");
+    let answer = cluster.deploy(&["--steps", "1,2,all", "--json"]).exits(6).json();
+    assert_eq!(answer["hosts"][1]["state"], "failed", "{answer}");
+    assert_eq!(answer["rolled_back"][0], 2, "{answer}");
+    cluster.all_have("motd", "one");
+    assert_eq!(cluster.since("h3", "motd"), untouched);
+}
+
+#[test]
+fn host_that_goes_offline_fails_its_step() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.also_runs(&[("h2", &format!("kill -KILL {}", cluster.agent("h2").pid()))]);
+    let said = cluster.deploy(&["--steps", "2,all"]).exits(6);
+    said.says("h2        went offline during the deploy").says("deploy 2  rolled back");
+    assert!(!cluster.agent("h3").log().contains("id=2"));
+}
+
+#[test]
+fn mistake_for_the_last_host_prevents_the_first_step() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.write("h3.yaml", "graph: site\nresources: {fiel: [{name: /a}]}\n");
+    cluster.deploy(&["--steps", "1,all"]).exits(1).says("for h3");
+    assert_eq!(cluster.stored()[0], [1]);
+}
+
+/// Starts a deploy in two steps. Its first step lasts until the file `go` exists on h1.
+fn start_slow_deploy(cluster: &Cluster) -> std::process::Child {
+    cluster.also_runs(&[("h1", "until test -e OUT/h1/go; do sleep 0.05; done")]);
+    let mut command = cluster.command(&["--steps", "1,all", "site"]);
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    cluster.gets("h1", "motd", "two");
+    child
+}
+
+#[test]
+fn interrupted_steps_continue_with_the_same_command() {
+    let cluster = Cluster::before_second_deploy();
+    let child = start_slow_deploy(&cluster);
+    kill(Pid::from_raw(child.id().try_into().unwrap()), Signal::SIGINT).unwrap();
+    Said::of(child.wait_with_output().unwrap()).exits(130);
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    cluster.all_converge();
+    assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
+    cluster.deploy(&["--steps", "1,all"]).exits(0);
+    cluster.all_have("motd", "two");
+    assert_eq!(cluster.stored()[0], [1, 2]);
+}
+
+#[test]
+fn steps_stop_after_a_deploy_of_somebody_else() {
+    let cluster = Cluster::before_second_deploy();
+    let child = start_slow_deploy(&cluster);
+    cluster.write("files/motd", "three");
+    cluster.deploy(&["--on", "h3"]).exits(0);
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    Said::of(child.wait_with_output().unwrap()).exits(6).says("deploy 2 is unfinished: deploy 3");
+    assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
+    assert_eq!(cluster.stored()[0], [1, 2, 3]);
+}
