@@ -17,8 +17,8 @@ pub(crate) fn point(step: &str) {
     }
 }
 
-/// The same for changes by the controller. The step consists of the kind of change and its
-/// progress: `add-opened`, `promote-made`, `remove-closed` and so on.
+/// A fault point in a membership change by the controller. The step consists of the kind of change
+/// and its progress: `add-opened`, `promote-made`, `remove-closed` and so on.
 pub(super) fn change(kind: ChangeKind, done: &str) {
     if cfg!(debug_assertions) {
         let kind = match kind {

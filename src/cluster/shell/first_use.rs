@@ -1,5 +1,5 @@
 //! Decides when other parts of the agent may use the store. While a new cluster forms, their
-//! requests would delay its members. They wait for a few seconds at most.
+//! requests would delay its members. These parts wait for a few seconds at most.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::records::keys;
 use crate::store::{Change, Entry, Store, StoreError};
 
-/// The longest time that other parts wait for a new cluster: seven hosts form one in less.
+/// The longest time that other parts wait for a new cluster. Seven hosts form a cluster in less
+/// time.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
-/// Allows other parts to use the store after the first attempt to claim the host name. Many hosts
-/// may have started together with a new one. A new host therefore also waits until no more members
-/// are added, if agents manage the members.
+/// Allows other parts to use the store after the first attempt to claim the host name. If agents
+/// manage the members, a new host also waits until no more members are being added, since many
+/// hosts may have started together.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
     let mut named = agent.signals.named.subscribe();
@@ -31,7 +32,7 @@ pub(super) async fn run(agent: Arc<Context>) {
 }
 
 /// Waits until the controller reports that no host is joining. If this host can run etcd, the
-/// controller must also have seen it.
+/// controller must also have seen this host.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

@@ -140,18 +140,20 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
         return Event::Heir;
     }
     let seen = agent.status.borrow().cluster.as_ref().is_some_and(|c| c.quorum);
-    // The last status may be older than the other members.
+    // If the last status shows no quorum, ask the voters: they may have joined after that status
+    // was read.
     let quorum = seen || answering(agent, serving, &voters).await >= quorum(voters.len());
     Event::Seen { alone, quorum }
 }
 
 async fn prepare(agent: &Context, serving: &Serving) -> bool {
     agent.say(Role::Leaving, None);
-    // The host needs these URLs to return: the host that created the cluster has no seeds.
+    // Store the other members' URLs, so that this host can rejoin. The host that created the
+    // cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
-        // This host releases its name claim after its own etcd has exited. It may know no other
-        // endpoint if it was the first host of the cluster.
+        // Add the other voters as endpoints, since this host releases its name claim after its own
+        // etcd has exited. The first host of a cluster may know no other endpoint.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }
@@ -246,8 +248,8 @@ async fn note_absence(agent: &Context) -> bool {
         seconds: AWAY.as_secs(),
         why: "the agent was stopped".into(),
     };
-    // An agent removes its own note when it starts. A note that exists was therefore written by a
-    // person, and may allow a longer absence.
+    // An agent removes its own absence record when it starts. An existing record was therefore
+    // written by a person, and may allow a longer absence.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

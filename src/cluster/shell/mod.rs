@@ -1,5 +1,5 @@
-//! Carries out what the pure modules of [`crate::cluster`] decide: it owns the state directory, the
-//! etcd process and the tasks of the membership.
+//! Carries out the decisions of the pure modules of [`crate::cluster`]. This module owns the state
+//! directory, the etcd process and the tasks of the membership.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -58,7 +58,8 @@ pub struct Config {
     pub flags: ClusterSettings,
     /// The etcd program. Without it, the agent uses `QUORATE_ETCD`, then the search path.
     pub etcd_path: Option<PathBuf>,
-    /// The program whose hidden `etcd-child` subcommand starts etcd; without it, this program.
+    /// The program whose hidden `etcd-child` subcommand starts etcd; the default is the running
+    /// program.
     pub child_program: Option<PathBuf>,
 }
 
@@ -67,19 +68,19 @@ pub struct Config {
 pub struct ClusterSettings {
     /// `--seeds`: client URLs of a cluster to join.
     pub seeds: Vec<String>,
-    /// `--client-urls`: where etcd serves clients; empty is loopback.
+    /// `--client-urls`: where etcd serves clients; the default is loopback.
     pub client_urls: Vec<String>,
-    /// `--server-urls`: where etcd serves peers; empty is loopback.
+    /// `--server-urls`: where etcd serves peers; the default is loopback.
     pub server_urls: Vec<String>,
-    /// `--advertise-client-urls`: client URLs that other hosts use; empty is the client URLs.
+    /// `--advertise-client-urls`: client URLs that other hosts use; the default is the client URLs.
     pub advertise_client_urls: Vec<String>,
-    /// `--advertise-server-urls`: peer URLs that other members use; empty is the peer URLs.
+    /// `--advertise-server-urls`: peer URLs that other members use; the default is the peer URLs.
     pub advertise_server_urls: Vec<String>,
-    /// `--ideal-cluster-size`; without it [`IDEAL_SIZE`]. Only the host that creates the cluster
-    /// writes it.
+    /// `--ideal-cluster-size`; the default is [`IDEAL_SIZE`]. Only the host that creates the
+    /// cluster writes this value to the store.
     pub ideal_size: Option<u16>,
-    /// `--min-cluster-size`: the controller never leaves fewer voters; without it 1. Only the host
-    /// that creates the cluster writes it and the next one.
+    /// `--min-cluster-size`: the controller keeps at least this many voters; the default is 1. Only
+    /// the host that creates the cluster writes this value and `allow_even` to the store.
     pub min_size: Option<u16>,
     /// `--allow-even`: an even number of voters is allowed as well.
     pub allow_even: bool,
@@ -87,20 +88,20 @@ pub struct ClusterSettings {
     pub zone: Option<String>,
     /// `--etcd-strict`: etcd itself also checks membership changes.
     pub etcd_strict: bool,
-    /// `--etcd-quota`: how many bytes the store may take; without it [`QUOTA`].
+    /// `--etcd-quota`: how many bytes the store may use; the default is [`QUOTA`].
     pub quota_bytes: Option<u64>,
     /// `--etcd-heartbeat` and `--etcd-election`: how soon members notice that the leader has
-    /// failed. All members use the values of the host that created the cluster; without them etcd's
-    /// usual ones.
+    /// failed. All members use the values of the host that created the cluster. The defaults are
+    /// etcd's own.
     pub timers: Option<Timers>,
     /// `--no-server`: never run etcd here.
     pub no_server: bool,
     /// `--no-rejoin`: this host does not join again after its member was removed.
     pub no_rejoin: bool,
-    /// `--insecure-network`: allow unprotected addresses beyond this machine.
+    /// `--insecure-network`: allow URLs without TLS that other machines can reach.
     pub insecure_network: bool,
     /// `--dead-after`: how long a voter may be unreachable, with its agent's claim lost, before the
-    /// controller replaces it; without it [`DEAD_AFTER`]. Each controller uses its own value.
+    /// controller replaces it. The default is [`DEAD_AFTER`]. Each controller uses its own value.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -115,7 +116,7 @@ pub const QUOTA: u64 = 2 << 30;
 /// Default time before an unreachable voter counts as dead.
 pub const DEAD_AFTER: Duration = Duration::from_secs(60);
 
-/// An order to the agent, from a person or from its own tasks.
+/// A command to the agent, from a person or from one of the agent's tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentOrder {
     /// Leave the cluster and end.
@@ -143,8 +144,8 @@ impl AgentOrder {
         }
     }
 
-    /// Parses an order from another host. It accepts no recovery: only the host that has the data
-    /// can order one.
+    /// Parses an order from another host. A recovery is not accepted, since it must be requested on
+    /// the host that has the data.
     fn parse(word: &str) -> Option<AgentOrder> {
         [AgentOrder::Leave, AgentOrder::Restart].into_iter().find(|order| order.as_str() == word)
     }
@@ -152,7 +153,7 @@ impl AgentOrder {
 
 /// A running membership. Dropping it without [`ClusterHandle::stop`] kills the child.
 pub struct ClusterHandle {
-    /// The store. Its calls wait, within a bound, while the cluster forms.
+    /// The store. Its calls wait for a limited time while the cluster forms.
     pub store: Arc<dyn Store>,
     /// The status of this host, and of the cluster as this host sees it.
     pub status: watch::Receiver<ClusterStatus>,
@@ -168,7 +169,8 @@ pub struct ClusterHandle {
 
 impl ClusterHandle {
     /// Ends the membership's tasks and the etcd child, and returns after the child has exited. The
-    /// mode can only become stronger: a further signal sends the next one during the stop.
+    /// mode can only become stronger: a further signal sends the next stronger mode during the
+    /// stop.
     pub async fn stop(mut self, mut mode: watch::Receiver<StopMode>) {
         loop {
             let wanted = *mode.borrow_and_update();
@@ -330,7 +332,7 @@ impl Context {
         });
     }
 
-    /// Whether the other voters that answered last form a quorum without this host.
+    /// Whether the other voters that answered the last probe form a quorum without this host.
     fn others_have_quorum(&self) -> bool {
         let Some(member) = self.folder.identity().member else { return false };
         let own = show_id(member);

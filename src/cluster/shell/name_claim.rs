@@ -16,7 +16,7 @@ use crate::store::{Store, StoreError};
 
 /// How long a name stays taken after its agent last refreshed the lease.
 pub(super) const TTL: Duration = Duration::from_secs(10);
-/// How often the lease is refreshed: two refreshes may be lost.
+/// How often the lease is refreshed. The lease survives two lost refreshes.
 const REFRESH: Duration = Duration::from_secs(3);
 /// The pause before a rejected or failed claim is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -49,13 +49,13 @@ pub(super) async fn claim(agent: &Context) -> Result<NameClaim, ClaimError> {
         place: &own.place,
         folder: agent.folder.path(),
     };
-    // A round fails only if another write changed the key.
+    // The loop repeats only if another write changed the key.
     loop {
         let current = snapshot.entries.iter().find(|e| e.key == key);
         if let Some(entry) = current {
             let holder: Option<HostRecord> = keys::read(&entry.value);
             if let Some(error) = name_claim::refusal(asking, holder.as_ref()) {
-                // This only tidies up: the lease expires by itself.
+                // Ignore errors: the unused lease also expires by itself.
                 drop(agent.store.revoke(lease).await);
                 return Err(ClaimError::Taken(error));
             }
@@ -134,8 +134,8 @@ async fn keep(agent: &Context, claim: NameClaim) {
         match agent.store.refresh(claim.lease).await {
             Ok(()) => last = Instant::now(),
             Err(StoreError::LeaseGone) => return,
-            // No lease expires without a quorum, so a missing answer does not mean that ours is
-            // lost.
+            // No lease expires without a quorum, so a missing answer does not mean that our lease
+            // is lost.
             Err(error) => {
                 let silent = last.elapsed().as_secs();
                 tracing::debug!(%error, silent, "the claim could not be refreshed");

@@ -46,8 +46,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Whether the order no longer exists. Only this agent removes it. So an earlier attempt removed
-/// it, and the answer was lost.
+/// Whether the order no longer exists. Only this agent removes its orders. So a missing order means
+/// that an earlier attempt succeeded and its answer was lost.
 async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
     let now = agent.store.range(key).await;
     now.is_ok_and(|now| now.entries.iter().all(|one| one.key != key || one.revision != revision))

@@ -1,5 +1,6 @@
-//! Tasks that run as long as the membership does, by name. If one ends by itself, the agent learns
-//! which, since it could neither serve nor make room for another host without it.
+//! Named tasks that run as long as the membership does. If a task ends by itself, its name is
+//! reported to the agent. With a task missing, the agent could neither serve nor make room for
+//! another host.
 
 use std::collections::HashMap;
 
@@ -37,7 +38,7 @@ impl Tasks {
 
     /// Ends all tasks, and returns after they have ended.
     pub(super) async fn end(mut self) {
-        // Aborted tasks keep the state directory until they have really ended.
+        // Aborted tasks keep the state directory locked until they have really ended.
         self.tasks.shutdown().await;
     }
 }
@@ -62,7 +63,7 @@ mod tests {
         loops.start("certificates", async {});
         assert_eq!(loops.lost().await, "task certificates ended unexpectedly");
         let more = tokio::time::timeout(std::time::Duration::from_secs(1), loops.lost());
-        assert!(more.await.is_err(), "the first one runs");
+        assert!(more.await.is_err(), "the first task still runs");
         loops.end().await;
     }
 
@@ -75,6 +76,6 @@ mod tests {
             std::future::pending().await
         });
         loops.end().await;
-        assert!(receiver.await.is_err(), "what it held is free");
+        assert!(receiver.await.is_err(), "the task has dropped its sender");
     }
 }

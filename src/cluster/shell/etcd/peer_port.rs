@@ -25,7 +25,7 @@ const CLUSTER: &str = "x-etcd-cluster-id";
 /// The largest response that is read.
 const BODY_MAX: usize = 1 << 20;
 
-/// A member as etcd writes it.
+/// A member in etcd's JSON response.
 #[derive(Deserialize)]
 struct Listed {
     id: u64,
@@ -73,7 +73,7 @@ where
     TokioIo<S>: Read + Write,
 {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
-    // Ends with the answer, or when the sender is dropped.
+    // The task ends after the response, or when the sender is dropped.
     tokio::spawn(connection);
     let request = Request::get(PATH).header(HOST, host).body(Empty::<Bytes>::new()).ok()?;
     let answer = sender.send_request(request).await.ok()?;
@@ -95,7 +95,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(1);
 
-    /// Answers one request with this.
+    /// Starts a server that responds to one request with `answer`.
     async fn serve(answer: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

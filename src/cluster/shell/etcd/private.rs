@@ -22,9 +22,9 @@ use crate::store::etcd::{Access, Endpoints};
 
 /// How long etcd may take until it answers, or has a leader.
 const READY: Duration = Duration::from_secs(30);
-/// How often etcd is asked for its status: it does not report when it is ready.
+/// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// After this number of equal answers, etcd has read all of its log.
+/// After this number of equal answers, etcd is assumed to have read all of its log.
 const SAME: u32 = 5;
 /// How long to wait for an etcd that does not report how much of its log it has applied. etcd
 /// writes its data to disk ten times a second.
@@ -32,7 +32,7 @@ const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to end after TERM.
 const TERM: Duration = Duration::from_secs(5);
 
-/// The names of its sockets. Every etcd that an agent starts has the one for clients.
+/// The names of etcd's sockets. Every etcd that an agent starts has the client socket.
 const CLIENT: &str = "client:0";
 const PEER: &str = "peer:0";
 
@@ -41,14 +41,14 @@ pub(crate) struct Private {
     running: Running,
     /// The parent thread of etcd. etcd ends when this value is dropped, whatever happens.
     _spawner: process::Spawner,
-    /// The directory of the sockets, through which they are opened: the path of a socket can have
-    /// only about a hundred bytes.
+    /// The open directory of the sockets. The sockets are reached through its descriptor, since a
+    /// socket path is limited to about a hundred bytes.
     _sockets: File,
     /// The certificates for this etcd, if the store may have authentication enabled.
     secured: Option<tls::throwaway::Throwaway>,
     /// The client URL. It answers only after etcd has had a leader.
     pub(crate) url: String,
-    /// The URL where etcd answers from its start on, even without a leader.
+    /// The URL where etcd answers as soon as it starts, even without a leader.
     pub(crate) early: String,
     pub(crate) rpc: Rpc,
 }
@@ -122,7 +122,7 @@ impl Private {
         self.until(asked, |probe| probe.leader == probe.member).await
     }
 
-    /// Waits until etcd has read the list of members from its log, and this member is in it.
+    /// Waits until etcd has read the list of members from its log, and this member is in the list.
     pub(crate) async fn lists(&self, member: u64) -> Result<Vec<Member>, String> {
         let (mut last, mut same) = (Vec::new(), 0);
         let read = |members: &Vec<Member>| {
@@ -138,7 +138,7 @@ impl Private {
     pub(crate) async fn replays(&self, member: u64, index: u64) -> Result<(), String> {
         self.lists(member).await?;
         if self.rpc.probe(&self.early).await.is_none() {
-            // From 3.6 on, etcd does not report this before it has a leader.
+            // From 3.6 on, etcd does not report its applied index before it has a leader.
             tokio::time::sleep(REPLAYED).await;
             return Ok(());
         }
@@ -178,7 +178,7 @@ impl Private {
         Endpoints::with_access(vec![self.url.clone()], Some(cluster), true, access)
     }
 
-    /// Ends it.
+    /// Stops this etcd.
     pub(crate) async fn end(self) {
         self.running.signal(Signal::SIGTERM);
         if tokio::time::timeout(TERM, self.running.ended()).await.is_err() {
@@ -203,8 +203,7 @@ pub(crate) fn access_of(folder: &StateFolder) -> Arc<Access> {
     access
 }
 
-/// Copies a directory with all that is in it. Some file systems can share the data between both
-/// copies.
+/// Copies a directory recursively. Some file systems can share the data between both copies.
 pub(crate) fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;

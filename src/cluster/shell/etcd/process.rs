@@ -30,12 +30,13 @@ use crate::cluster::membership::after_exit::Cause;
 pub const SUBCOMMAND: &str = "etcd-child";
 /// How many of the last log lines are kept, to find the cause of an exit.
 const LINES_KEPT: usize = 200;
-/// The size at which `etcd.log` becomes `etcd.log.1`. It holds several days of an idle member, and
-/// needs little disk space.
+/// The size at which `etcd.log` becomes `etcd.log.1`. This size holds several days of an idle
+/// member's log, and needs little disk space.
 const LOG_BYTES: u64 = 8 << 20;
 /// The same kind of error is logged at most this often.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
-/// How many orders can wait for the supervising task: there are two kinds, each sent once.
+/// How many signals can be queued for the supervising task. There are two kinds, and each is sent
+/// once.
 const ORDERS: usize = 4;
 /// How long a program may take to print its version. etcd takes 40 ms, but it takes longer when
 /// hundreds of agents start at once on a small machine.
@@ -43,14 +44,14 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// The lowest priority, as nice(1) counts. When many hosts start on one machine, the processes that
 /// a host is waiting for should run first.
 const LAST: i32 = 19;
-/// How long etcd may take to print its version at the lowest priority: on a busy machine, it may
-/// never run.
+/// How long etcd may take to print its version at the lowest priority. On a busy machine, a process
+/// with that priority may never run.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long an orphan may take to end after TERM.
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
 
 /// Runs the hidden subcommand: `PARENT PROGRAM ARGS...`. It replaces this process by the program,
-/// which the kernel ends together with the agent. It returns only if that failed.
+/// which the kernel ends together with the agent. The function returns only on failure.
 pub fn exec_child(args: Vec<OsString>) -> io::Error {
     let mut args = args.into_iter();
     let parent = args.next().and_then(|a| a.to_str().and_then(|t| t.parse::<i32>().ok()));
@@ -81,7 +82,7 @@ pub(crate) struct Program {
 /// The result of the search for an etcd program.
 pub(crate) enum Found {
     Program(Program),
-    /// Nobody named a program, and none that was found can be used. The text says why.
+    /// No program was specified, and the search found no usable one. The text says why.
     Nothing(String),
 }
 
@@ -111,12 +112,13 @@ pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, Sta
     };
     Ok(match examine(path, hurry).await? {
         Ok(program) => Found::Program(program),
-        // Ubuntu 22.04 has 3.3: the host can still use the etcd of other hosts.
+        // An old etcd, such as 3.3 on Ubuntu 22.04, is not an error: the host can still use the
+        // etcd of other hosts.
         Err(why) => Found::Nothing(why),
     })
 }
 
-/// Asks the program at `path` for its version. The inner error says why it is too old.
+/// Asks the program at `path` for its version. The inner error says why the program is too old.
 async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, StartError> {
     let refuse = |why| StartError::NoEtcd { why: format!("{} {why}", path.display()) };
     let mut output = None;
@@ -144,15 +146,15 @@ async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, 
 /// Runs the program at `path` with `--version`.
 async fn asked(path: &Path, priority: Option<i32>) -> io::Result<Output> {
     let mut command = scrubbed(Command::new(path));
-    // The program ends before it needs a garbage collection, which would take a quarter of its
-    // time.
+    // Turn garbage collection off: this short run does not need it, and it would take a quarter of
+    // the run time.
     command.env("GOGC", "off").arg("--version").kill_on_drop(true);
     let streams = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let child = streams.spawn()?;
     let id = child.id().and_then(|id| i32::try_from(id).ok());
     if let (Some(id), Some(priority)) = (id.and_then(process::Pid::from_raw), priority) {
-        // This can fail, or the program has ended already. Then other processes only wait a little
-        // longer.
+        // Ignore errors, for instance if the program has already ended. At worst, other processes
+        // wait a little longer.
         process::setpriority_process(Some(id), priority).ok();
     }
     child.wait_with_output().await
@@ -222,7 +224,7 @@ impl Exit {
         }
     }
 
-    /// For people.
+    /// Describes the exit for people.
     pub(crate) fn sentence(&self) -> String {
         match self.line.as_ref().filter(|_| !self.by_signal) {
             Some(line) => format!("etcd ended ({}): {}", self.how, line.message),
@@ -241,12 +243,12 @@ pub(crate) struct Running {
 impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
-        // If the channel is full, the same order is waiting already. If it is closed, the child has
-        // ended.
+        // If the channel is full, the same signal is already queued. If the channel is closed, the
+        // child has ended.
         self.orders.try_send(signal).ok();
     }
 
-    /// Waits for the end.
+    /// Waits until the child exits.
     pub(crate) async fn ended(&self) -> Exit {
         let mut exit = self.exit.clone();
         let ended = exit.wait_for(Option::is_some).await.ok().and_then(|e| e.clone());
@@ -312,7 +314,7 @@ async fn supervise(mut child: Child, mut orders: mpsc::Receiver<Signal>, mut log
             },
             status = child.wait() => break status,
             Some(signal) = orders.recv() => {
-                // The child is not reaped yet, so the ID is still its own.
+                // The child is not reaped yet, so no other process can have its process ID.
                 if let Some(pid) = child.id().and_then(|id| i32::try_from(id).ok()) {
                     kill(Pid::from_raw(pid), signal).ok();
                 }
@@ -423,8 +425,7 @@ pub(crate) async fn end_orphans(data_dir: &Path) {
             );
             kill(Pid::from_raw(pid), signal).ok();
         }
-        // To wait for a process that is not a child, one would need a descriptor of it. So this
-        // polls.
+        // Poll, since waiting for a process that is not our child would need a process descriptor.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -471,7 +472,7 @@ mod tests {
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
         drop(log);
         let again = Log::open(path.clone()).unwrap();
-        assert_eq!(again.size, path.metadata().unwrap().len(), "a restart goes on with the file");
+        assert_eq!(again.size, path.metadata().unwrap().len(), "a restart appends to the file");
     }
 
     #[test]
@@ -481,7 +482,7 @@ mod tests {
         let mut log = Log::open(path.clone()).unwrap();
         let logged = (0..50).filter(|_| log.tell(&log::read(SLOW))).count();
         assert_eq!(logged, 1);
-        assert!(log.tell(&log::read("bind: address already in use")), "another trouble");
+        assert!(log.tell(&log::read("bind: address already in use")), "another error");
         for _ in 0..50 {
             log.take(SLOW);
         }

@@ -44,7 +44,8 @@ impl Rpc {
     /// Returns the status of the member at `url`, or `None` if it does not answer in time.
     pub(crate) async fn probe(&self, url: &str) -> Option<MemberStatus> {
         match self.probe_once(url).await {
-            // The member answers, and may only need a new login. A new connection has one.
+            // The member answers, and may only need a new login. Retry, since a new connection logs
+            // in again.
             Err(Refused) => self.probe_once(url).await.ok().flatten(),
             Ok(found) => found,
         }
@@ -78,8 +79,8 @@ impl Rpc {
         }))
     }
 
-    /// Finds the status with requests that every host may send, if a member reports its state only
-    /// to `root`.
+    /// Finds the status with requests that every host may send. This is the fallback for members
+    /// that report their status only to `root`.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -113,9 +114,9 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port, where etcd answers before it
-    /// has had a leader. etcd 3.4 panics if it is asked for its state before it has read in its log
-    /// that it is a member. So this asks for the list of members first. From 3.6 on, etcd answers
-    /// only that request there.
+    /// has had a leader. etcd 3.4 panics if it is asked for its state before it has read its own
+    /// membership from its log. So this function asks for the list of members first. From 3.6 on,
+    /// the peer port serves only that list.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {
@@ -198,7 +199,7 @@ impl Rpc {
         Ok(full.map(AlarmMember::member_id).collect())
     }
 
-    /// Ends this alarm for one member.
+    /// Clears one member's alarm for a full store.
     pub(crate) async fn disarm(&self, url: &str, id: u64) -> Result<(), String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         let mut options = AlarmOptions::new();
@@ -212,7 +213,7 @@ impl Rpc {
         let mut client = self.client(url).await.ok_or("no connection")?;
         let options = CompactionOptions::new().with_physical();
         match self.order(url, client.compact(revision, Some(options))).await {
-            // Somebody else has compacted the store already, which is as good.
+            // Somebody else has compacted the store already, which counts as success.
             Err(why) if why.contains("compacted") => Ok(()),
             answer => answer.map(drop),
         }
@@ -305,7 +306,7 @@ fn member(member: &etcd_client::Member) -> Member {
     }
 }
 
-/// etcd reports sizes as signed numbers.
+/// Converts a size, which etcd reports as a signed number.
 fn bytes(count: i64) -> u64 {
     u64::try_from(count).unwrap_or_default()
 }

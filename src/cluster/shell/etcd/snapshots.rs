@@ -1,5 +1,5 @@
-//! Snapshots of the store in the state directory: saved through a member, checked, a few kept. On a
-//! disk that is nearly full they go before etcd has no space left.
+//! Saves snapshots of the store through a member, checks them, and keeps a few in the state
+//! directory. On a nearly full disk, snapshots are removed before etcd runs out of space.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -23,7 +23,7 @@ const AGAIN: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_secs(60);
 
 /// Saves snapshots on schedule, while this future is polled. The leader has enough to do, so
-/// another voter saves them. A single voter saves them itself.
+/// another voter saves them. The leader saves them only if it is the only voter.
 pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let (began, mut tried) = (Instant::now(), None::<Instant>);
     loop {
@@ -47,7 +47,7 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Returns the position of this host among the voters, and their number.
+/// Returns the position of this host among the voters, and the number of voters.
 fn turn(agent: &Context) -> (usize, usize) {
     let status = agent.status.borrow();
     let mut hosts: Vec<&str> =
@@ -56,8 +56,8 @@ fn turn(agent: &Context) -> (usize, usize) {
     (hosts.iter().position(|host| *host == agent.host).unwrap_or_default(), hosts.len())
 }
 
-/// Removes old snapshots while etcd runs out of space. It keeps the newest at first, and then
-/// removes that one too.
+/// Removes old snapshots when etcd is running out of disk space. The newest snapshot is removed
+/// only if less than half of the reserve is free.
 fn spare_etcd(agent: &Context) {
     let folder = agent.folder.path().join(FOLDER);
     let Some(free) = agent.child().and_then(|_| free_bytes(agent.folder.path())) else { return };
@@ -205,7 +205,7 @@ fn names_in(folder: &Path) -> Vec<String> {
 /// Lists the snapshots in a state directory, the oldest first, and checks each file.
 ///
 /// # Errors
-/// The file system refused.
+/// A file system operation failed.
 pub fn list(state: &Path) -> io::Result<Vec<Snapshot>> {
     let mut names: Vec<(u64, String, String)> = names(state)
         .into_iter()
@@ -221,10 +221,10 @@ pub fn list(state: &Path) -> io::Result<Vec<Snapshot>> {
     names.into_iter().map(one).collect()
 }
 
-/// The size of a snapshot's file, and whether it is whole.
+/// The size of a snapshot's file, and whether it is complete.
 ///
 /// # Errors
-/// The file system refused.
+/// A file system operation failed.
 pub fn check(path: &Path) -> io::Result<(u64, bool)> {
     let mut file = File::open(path)?;
     let mut check = Check::default();

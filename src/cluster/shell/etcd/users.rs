@@ -32,7 +32,7 @@ pub type Grants = BTreeMap<String, BTreeSet<Slot>>;
 pub struct AuthView {
     /// Authentication is enabled.
     pub on: bool,
-    /// The record about it in the store.
+    /// The record about authentication in the store.
     pub record: Option<AuthRecord>,
     /// The users of etcd, as far as this host may see them.
     pub users: Vec<String>,
@@ -65,7 +65,7 @@ impl From<Error> for AuthRefusal {
     }
 }
 
-/// Accepts an answer that says that the requested state exists already.
+/// Treats an error as success if it says that the requested state already exists.
 fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
     match answer.map_err(AuthRefusal::from) {
         Ok(_) | Err(AuthRefusal::Already) => Ok(()),
@@ -132,7 +132,7 @@ impl Operator {
         deployers(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
     }
 
-    /// Sets the rights of these hosts to exactly these.
+    /// Gives each host exactly the rights that `hosts` lists for it.
     pub async fn auth_grant(&self, hosts: &Grants) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         permitted(&agent)?;
@@ -255,7 +255,7 @@ async fn asks(agent: &Context) -> Result<bool, String> {
     let mut last = "no client URL of the cluster is known".to_owned();
     for url in urls.iter().filter(|url| url.starts_with("https://")) {
         // Our own etcd is reached at the address where it listens, but its certificate has the
-        // advertised one.
+        // advertised address.
         let advertised = agent.addresses.client.first().filter(|_| *url == agent.own_url);
         if let Some(host) = advertised.and_then(|one| Url::parse("", one, 1).ok()) {
             access.set_alias(url, &host.host);

@@ -34,17 +34,18 @@ mod space;
 const CALM: Duration = Duration::from_secs(1);
 /// The shortest pause before the next check while a learner gets ready.
 const FORMING: Duration = Duration::from_millis(15);
-/// How long to collect changes while a learner gets ready. Every new host causes several of them,
-/// and no other membership change can start before the learner is ready.
+/// How long to batch events from the store while a learner gets ready. Every new host causes
+/// several events, and no other membership change can start before the learner is ready.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. Once its port is open, a probe waits for
 /// the answer, so this pause matters only until then.
 const KNOCK: Duration = Duration::from_millis(5);
 /// The controller does not act on data older than this.
 const FRESH: Duration = Duration::from_secs(2);
-/// A host does not become the controller if its own etcd takes longer for a read.
+/// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
-/// If an address is removed and added again within one second, etcd reports that it was removed.
+/// The pause before a removed address is added again. If both happen within one second, etcd
+/// reports the new member as removed.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished changes are kept.
 const HISTORY: usize = 200;
@@ -117,7 +118,7 @@ fn settings(agent: &Context) -> clocks::Settings {
     }
 }
 
-/// Returns what a new controller would see now through our own etcd.
+/// Returns the decision input that a new controller would read now through our own etcd.
 pub(super) async fn observation(agent: &Context) -> Option<DecisionInput> {
     let own = agent.rpc.probe(&agent.own_url).await?;
     let records = records(&agent.store).await.ok()?;
@@ -144,9 +145,10 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// `written` is the last explanation that this host wrote.
+/// Runs the controller's checks while our etcd serves. `written` is the last explanation that this
+/// host wrote.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
-    // Only our own etcd: the controller runs where etcd leads.
+    // Connect only to our own etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));
     let own = Endpoints::with_access(url, Some(serving.cluster), true, access);
     let store = EtcdStore::new(Arc::clone(&own));
@@ -163,7 +165,7 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     loop {
         claim.mark_unchanged();
         if agent.tls.holds_key() != acting {
-            // A connection keeps the certificate that it was opened with.
+            // Reconnect, since a connection keeps the certificate that it was opened with.
             own.reconnect();
             acting = !acting;
         }
@@ -194,7 +196,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // The store reports our own claim before the task that makes it does.
+        // Also wake up when `claim` changes: the store's watch reports our name claim before the
+        // claiming task has updated `claim`.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -206,8 +209,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     }
 }
 
-/// Waits until one of these learners answers. It asks only them, since a full check sends a request
-/// to every member at the busiest moment.
+/// Waits until one of these learners answers. Only the learners are probed, since a full check
+/// would send a request to every member at the busiest moment.
 async fn answer(agent: &Context, learners: &[String]) {
     tokio::time::sleep(FORMING).await;
     let each = learners.iter().map(|url| {
@@ -230,7 +233,8 @@ async fn look(
     let mut at = Instant::now();
     let asked = agent.rpc.probe(&agent.own_url);
     let (own, found) = match memory.decides {
-        // The leader of the last check most likely still leads.
+        // This member led at the last check and most likely still leads, so read the records in
+        // parallel.
         true => tokio::join!(asked, async { Some(records(store).await) }),
         false => {
             let own = asked.await;
@@ -250,7 +254,7 @@ async fn look(
     let Some(seen) = topology::read(agent, own, found).await else { return Ok(LookOutcome::Calm) };
     let now = memory.born.elapsed();
     let observation = memory.clocks.observe(&seen, now);
-    // This comes before any write: a full store accepts none.
+    // Free space before any write, since a full store rejects writes.
     if space::keep(agent, &seen, &observation, &mut memory.keeper, now).await {
         return Ok(LookOutcome::Acted);
     }
@@ -273,7 +277,7 @@ async fn look(
     if let Some(action) = decision.action {
         return act(&look, action).await;
     }
-    // No host waits for these updates.
+    // These updates come last, since no host waits for them.
     keep_books(&look).await?;
     if std::mem::take(&mut memory.changed) {
         shorten(&look).await?;
@@ -320,7 +324,7 @@ async fn claim(
         fault::point("claims");
     }
     if !done.applied && done.repeated {
-        // An earlier attempt may have succeeded, with its answer lost.
+        // An earlier attempt may have succeeded although its answer was lost.
         let now = store.range(&keys::controller()).await?;
         let ours = now.entries.iter().find(|one| {
             one.key == keys::controller()
@@ -378,7 +382,7 @@ async fn keep_books(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Drops the oldest of many finished changes.
+/// Removes the oldest changes when the history is too long.
 async fn shorten(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     let finished = look.store.range(&keys::histories()).await?;
     let surplus = finished.entries.len().saturating_sub(HISTORY);
@@ -389,7 +393,7 @@ async fn shorten(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Writes a record for the change, the ticket, and carries the change out.
+/// Opens a ticket for the change, and carries the change out.
 async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, StoreError> {
     let agent = look.agent;
     if look.at.elapsed() > FRESH {
@@ -449,7 +453,7 @@ async fn order(
 }
 
 /// Carries out one change, and returns the ticket that follows it. If the result is not certain,
-/// the next check finds it out.
+/// the next check determines the result.
 async fn order_one(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,

@@ -1,5 +1,5 @@
-//! Carries out the plan of [`crate::cluster::leader::space`]. It needs no claim: every step can be
-//! repeated, and a full store would not accept a claim.
+//! Carries out the plan of [`crate::cluster::leader::space`]. This does not need the controller's
+//! claim: every step can be repeated, and a full store would not accept a claim.
 
 use std::time::{Duration, Instant};
 

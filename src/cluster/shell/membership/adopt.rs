@@ -1,5 +1,6 @@
 //! Finds or writes the cluster's record in an etcd that has none yet. If agents run this etcd, the
-//! agent that created the cluster is about to write it; otherwise the first client does.
+//! agent that created the cluster is about to write the record. In an external etcd, the first
+//! client writes it.
 
 use std::time::Duration;
 
@@ -12,10 +13,11 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::store::{Change, Compare, Op, Store, Txn};
 
 /// How long to wait for the record from the host that creates the cluster, before this host reports
-/// that it is missing.
+/// the record as missing.
 const FOUNDING: Duration = Duration::from_millis(500);
 
-/// Waits for the record from the host that creates the cluster. It did not exist at this revision.
+/// Waits for the record from the host that creates the cluster. The record did not exist yet at
+/// `revision`.
 pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRecord> {
     let key = keys::cluster();
     let record = async {
@@ -34,8 +36,8 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
     timeout(FOUNDING, record).await.ok().flatten()
 }
 
-/// Returns the cluster's record, and writes it if necessary. Returns `None` if an agent has to
-/// write it, or if that fails.
+/// Returns the cluster's record, and writes it if necessary. Returns `None` if the agent that
+/// created the cluster has to write the record, or if the write fails.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;
@@ -43,7 +45,7 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let record = ClusterRecord {
         v: keys::VERSION,
         uuid: uuid::Uuid::new_v4().to_string(),
-        // No member starts with this token.
+        // The token is empty, since no agent starts a member of an external etcd.
         token: String::new(),
         created: now_seconds(),
         epoch: 0,
@@ -56,7 +58,7 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
         tracing::info!(prefix = %crate::store::PREFIX, "quorate now uses this external etcd");
         return Some(record);
     }
-    // Another client was first.
+    // Another client wrote the record first.
     let snapshot = agent.store.range(&keys::cluster()).await.ok()?;
     let entry = snapshot.entries.iter().find(|entry| entry.key == keys::cluster())?;
     keys::read(&entry.value)

@@ -22,7 +22,7 @@ use crate::cluster::startup::DataOwner;
 use crate::cluster::state_folder::Phase;
 use crate::store::Store;
 
-/// How often to ask a starting etcd whether it serves: it does not report that.
+/// How often to poll a starting etcd, which does not report when it begins to serve.
 const READY_POLL: Duration = Duration::from_millis(30);
 /// How often a learner is asked whether it has been promoted, and a voter whether it has a leader.
 const LEARNER_POLL: Duration = Duration::from_millis(200);
@@ -35,7 +35,8 @@ pub(crate) fn is_forgetful(agent: &Context) -> bool {
         && agent.folder.data() != DataOwner::Ours
 }
 
-/// Waits until the other voters have a quorum and can remove such a member. Returns what is wrong.
+/// Waits until the other voters have a quorum and can remove our member, whose data are lost.
+/// Returns a description of the problem.
 pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
@@ -94,7 +95,7 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks our etcd for its status, at once or after the pause for `after`.
+/// Asks our etcd for its status. If `after` is set, first waits for the pause of that timing.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,
@@ -123,7 +124,7 @@ pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     }
 }
 
-/// Describes that the etcd at our URL is not our child.
+/// Returns the message for an etcd at our URL that is not our child.
 pub(crate) fn stranger(agent: &Context) -> String {
     let identity = agent.folder.identity();
     let show = |id: Option<u64>| id.map(show_id).unwrap_or_else(|| "none".into());

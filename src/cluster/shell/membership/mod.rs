@@ -121,7 +121,8 @@ struct MembershipRunner<'a> {
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// The name claim that our offer was written with, and a future that waits for its end.
+    /// The name claim that our offer was written with, and a future that waits until the claim
+    /// ends.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

@@ -1,12 +1,13 @@
-//! Tells the other members the new peer URLs of a member that has moved. This may fail: the member
-//! works with its old entry, too, since it connects to the others itself. Learners are left out,
-//! since etcd handles their update wrongly.
+//! Tells the other members the new peer URLs of a member that has moved. A failure is harmless: the
+//! member also works with its old entry, since it connects to the others itself. Learners are left
+//! out, since etcd handles their update wrongly.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
 
-/// Asks another voter to correct our peer URLs in the list of members, if they have changed. An
-/// unchanged member sends no request: the others may be waiting for it before they can answer.
+/// Asks another voter to correct our peer URLs in the list of members, if they have changed. If the
+/// URLs are unchanged, no request is sent: the other voters may be unable to answer until this
+/// member runs.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {
@@ -22,7 +23,8 @@ pub(crate) async fn through_others(agent: &Context) {
     }
 }
 
-/// Corrects our entry through our own etcd, which serves. Returns whether the entry is correct now.
+/// Corrects our entry through our own etcd, once it serves. Returns whether the entry is correct
+/// now.
 pub(crate) async fn through_own(agent: &Context) -> bool {
     let Some(own) = agent.folder.identity().member else { return true };
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return false };
@@ -47,7 +49,7 @@ async fn correct(agent: &Context, url: &str, own: u64, members: &[Member]) -> bo
     }
 }
 
-/// The same URLs in any order.
+/// Whether both lists contain the same URLs, in any order.
 fn same(listed: &[String], wanted: &[String]) -> bool {
     listed.len() == wanted.len() && wanted.iter().all(|url| listed.contains(url))
 }

@@ -1,6 +1,6 @@
 //! Steps of a membership that use the state directory and the store: create a cluster, find one,
-//! offer to serve, follow an order, give a member up. The list of members, the token and the phase
-//! are stored before etcd starts.
+//! offer to serve, follow a nomination, give a member up. The list of members, the token and the
+//! phase are stored before etcd starts.
 
 use std::io;
 use std::time::Duration;
@@ -72,7 +72,7 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
     }
 }
 
-/// Returns why no seed can be reached. If one can be reached, it waits for ever.
+/// Returns why no seed can be reached. Never returns if a seed can be reached.
 async fn unreachable(agent: &Context) -> String {
     tokio::time::sleep(AGAIN).await;
     match unreachable::reasons(&known(agent)).await {
@@ -90,8 +90,8 @@ fn known(agent: &Context) -> Vec<Url> {
     urls.iter().filter_map(|url| Url::parse("--seeds", url, CLIENT_PORT).ok()).collect()
 }
 
-/// Reads which cluster answers, and checks that the state directory belongs to it. A directory
-/// without a cluster stores its data.
+/// Reads which cluster answers, and checks that the state directory belongs to it. If the directory
+/// has no cluster yet, the cluster's IDs, token and timers are stored in it.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join a cluster with",
@@ -132,7 +132,7 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Writes the offer to serve. Returns the name claim: the offer ends with it.
+/// Writes the offer to serve. Returns the name claim whose lease the offer shares.
 pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
     loop {
@@ -155,14 +155,14 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
                 fault::point("volunteered");
                 return held;
             }
-            // If the claim was lost, its own task makes a new one.
+            // If the claim was lost, the name claim task claims the name again.
             _ => tokio::time::sleep(AGAIN).await,
         }
     }
 }
 
 /// Returns the nomination of this host and the revision that it was read at. If `seen` is a
-/// revision, it first waits for a change after it.
+/// revision, it first waits for a change after that revision.
 pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<NominateRecord>, i64) {
     let key = PerHost::Nominate.of(&agent.host);
     if let Some(revision) = seen
@@ -181,7 +181,7 @@ pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<Nom
     }
 }
 
-/// Returns the nomination after these changes, or `None` if that is not certain.
+/// Returns the nomination after these changes, or `None` if the changes do not determine it.
 fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
     match batch.changes.last()? {
         Change::Put(entry) if entry.key == key => keys::read(&entry.value),
@@ -221,7 +221,7 @@ pub(crate) fn abandon(agent: &Context, reason: &str) -> io::Result<()> {
 /// Uses the certificate and rights of a host without a vote from now on.
 pub(crate) fn resign(agent: &Context) {
     agent.tls.resign();
-    // A connection keeps the certificate that it was opened with.
+    // Reconnect, since a connection keeps the certificate that it was opened with.
     agent.rpc.renew();
     agent.endpoints.reconnect();
 }

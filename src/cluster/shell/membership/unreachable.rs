@@ -1,4 +1,4 @@
-//! Explains why no seed answers, by a plain connection to each of them.
+//! Explains why no seed answers, by trying a plain TCP connection to each seed.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) async fn reasons(seeds: &[Url]) -> Option<String> {
     Some(sentence(seeds, &found))
 }
 
-/// The cause for each seed, then the next steps, once for all seeds.
+/// Lists the cause for each seed, followed by the next steps for all seeds together.
 fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     let mut clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
@@ -50,7 +50,7 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     } else if refused().next().is_some() {
         clauses.push("check that the agent there runs with --ideal-cluster-size".into());
     }
-    // If all hosts have the same seeds, namely each other, no host creates the cluster.
+    // If all hosts list each other as seeds, no host creates the cluster.
     if seeds.len() > 1 && refused().count() == seeds.len() {
         clauses.push("if there is no cluster yet, start one of the hosts without --seeds".into());
     }

@@ -40,7 +40,8 @@ pub fn offline(path: &Path, host: &HostName, wanted: &Recovery) -> Result<String
     runtime.block_on(run(&folder, wanted))
 }
 
-/// The same, for an agent that is about to restart. It writes the result to the state directory.
+/// Recovers the state directory of an agent that is about to restart, and writes the result to the
+/// state directory.
 pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) {
     let result = offline(path, host, wanted);
     let done = result.is_ok();
@@ -69,7 +70,8 @@ pub fn outcome(path: &Path, request: &str) -> Option<Outcome> {
 /// Runs the recovery. Returns one sentence about the result.
 ///
 /// # Errors
-/// One sentence. The data are unchanged, unless it says otherwise.
+/// The reason for the rejection, in one sentence. The data are unchanged, unless the error says
+/// otherwise.
 pub async fn run(folder: &StateFolder, wanted: &Recovery) -> Result<String, Failure> {
     let found = process::find(None, true).await.and_then(process::Found::program);
     let etcd = found.map_err(|why| why.to_string())?;
@@ -112,8 +114,8 @@ async fn lost_quorum(
     Ok(recovery::sentence(&found, &archive.display().to_string()))
 }
 
-/// The members of the cluster. The state directory of an earlier version does not list them, so
-/// this starts an etcd on its data, which does.
+/// Returns the members of the cluster. Earlier versions did not store them in the state directory.
+/// In that case, this starts etcd on the data and asks it for the list.
 async fn members(
     folder: &StateFolder,
     etcd: &process::Program,
@@ -136,7 +138,7 @@ async fn members(
     Ok(listed?.into_iter().map(known).collect())
 }
 
-/// Finds out how far this host's log goes, and which other voters answer.
+/// Finds this host's log position, and the other voters that answer.
 async fn survey(
     folder: &StateFolder,
     etcd: &process::Program,
@@ -198,7 +200,7 @@ async fn create_again(
     let probe = forced.leads().await?;
     let (_, members) =
         forced.rpc.members(&forced.url).await.ok_or("etcd has not listed its members")?;
-    // Some versions of etcd keep a learner.
+    // Remove any other member that remains: some versions of etcd keep a learner.
     for other in members.iter().filter(|one| one.id != probe.member) {
         forced.rpc.remove(&forced.url, other.id).await?;
     }

@@ -1,5 +1,5 @@
-//! Updates the cluster's records after a recovery: a new epoch, and no members, claims or changes
-//! of before.
+//! Updates the cluster's records after a recovery: starts a new epoch, and removes the old members,
+//! claims and changes.
 
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ pub(crate) async fn renew(
         let found = store.range(&prefix).await.map_err(|why| why.to_string())?;
         then.extend(found.entries.into_iter().map(|entry| Op::Delete { key: entry.key }));
     }
-    // No other process writes here. If one part fails, the next attempt writes all parts again.
+    // Several transactions are safe, since no other process writes here. If one fails, the next
+    // attempt repeats them all.
     for some in then.chunks(crate::cluster::leader::writes::SWEEP) {
         let txn = Txn { when: Vec::new(), then: some.to_vec() };
         store.txn(txn).await.map_err(|why| why.to_string())?;

@@ -1,6 +1,6 @@
-//! Creates a new cluster with the data of a snapshot, or of a member without a vote. It gets
-//! another UUID and token, so members of the old cluster can never connect. This is rejected while
-//! the old cluster has a leader that answers.
+//! Creates a new cluster with the data of a snapshot, or of a member without a vote. The cluster
+//! gets a new UUID and token, so members of the old cluster can never connect. A restore is
+//! rejected while the old cluster has a leader that answers.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,8 @@ use crate::cluster::shell::tls;
 use crate::cluster::state_folder::Phase;
 use crate::cluster::time;
 
-/// The etcd programs that can restore, the newer one first. From 3.6 on, only the newer one can.
+/// The etcd programs that can restore a snapshot, the newer one first. From 3.6 on, only `etcdutl`
+/// can.
 const PROGRAMS: [&str; 2] = ["etcdutl", "etcdctl"];
 
 pub(super) async fn run(
@@ -155,7 +156,7 @@ async fn unpack(
     Err(Failure::Failed(format!("{} cannot restore the snapshot: {last}", program.display())))
 }
 
-/// Finds this program beside etcd, or else on the search path.
+/// Finds the restore program beside etcd, or else on the search path.
 fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let beside = etcd.path.parent().map(Path::to_path_buf);

@@ -1,4 +1,4 @@
-//! Revokes the certificates of a host, at once and for good.
+//! Revokes the certificates of a host, immediately and permanently.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +23,10 @@ pub struct Revoked {
 }
 
 impl Operator {
-    /// Checks that this host can expel the other one.
+    /// Checks that this host can expel `host`.
     ///
     /// # Errors
-    /// It is the same host.
+    /// `host` is this host.
     pub fn may_expel(&self, host: &str) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         match host == agent.host {
@@ -59,7 +59,8 @@ impl Operator {
         Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
     }
 
-    /// Ends all tokens that this host or deployer has used: it still knows them.
+    /// Invalidates all tokens that the given host or deployer has used, since it still knows their
+    /// secrets.
     ///
     /// # Errors
     /// The store does not answer.
@@ -81,7 +82,8 @@ impl Operator {
 }
 
 /// Returns the keys that a host had certificates for, and whether it ever was a member. A host can
-/// claim the keys of other hosts as its own, so this leaves out keys that are known to be theirs.
+/// claim the keys of other hosts as its own, so this leaves out keys that are known to belong to
+/// other hosts.
 async fn keys_of(agent: &Context, host: &str) -> Result<(BTreeSet<String>, bool), StoreError> {
     let prefixes =
         [PerHost::Issued.all(), PerHost::Host.of(host), keys::members(), keys::histories()];

@@ -1,5 +1,6 @@
-//! `quorate cluster leave|remove|move-leader|away|restart`: requests about one host. Members are
-//! changed by that host's agent or by the controller, which read the keys that are written here.
+//! `quorate cluster leave|remove|move-leader|away|restart`: requests about one host. This module
+//! writes keys to the store. That host's agent or the controller reads the keys and changes the
+//! members.
 
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ pub(super) async fn restart(agent: &Context, host: &str) -> Served {
     Ok(Answer::Said(format!("{host} restarts")))
 }
 
-/// Sends an order to the agent of a host: directly to this agent, and through a key in the store to
-/// another one.
+/// Sends an order to the agent of a host. The local agent receives it directly, and any other agent
+/// through a key in the store.
 async fn order(
     agent: &Context,
     known: &RequestContext,
@@ -105,8 +106,8 @@ fn planned(host: &str, permitted: Permitted, begun: bool) -> Answer {
 /// Hands the leadership to a host.
 pub(super) async fn move_leader(agent: &Context, host: &str) -> Served {
     let mut known = context(agent).await?;
-    // After an election, the members know the new leader before the new controller has written a
-    // record.
+    // Ask the members first: after an election, they know the new leader before the new controller
+    // has written a record.
     if let Some(id) = leader(agent).await {
         known.seen.leader = id;
     }
@@ -135,7 +136,7 @@ async fn leader(agent: &Context) -> Option<u64> {
     None
 }
 
-/// Records that a host will be away, or with 0 seconds that it no longer is.
+/// Records a planned absence of a host. A duration of 0 seconds cancels the absence.
 pub(super) async fn away(agent: &Context, host: &str, seconds: u64) -> Served {
     let known = context(agent).await?;
     permit::exists(&known, host).map_err(Answer::Refused)?;

@@ -26,7 +26,8 @@ mod size;
 
 /// How many requests are answered at the same time: each may ask all members and the store.
 const AT_ONCE: usize = 4;
-/// How long the store may take. It is short, since a status report must also work without a quorum.
+/// How long the store may take. The limit is short, since a status report must also work without a
+/// quorum.
 const READ: Duration = Duration::from_secs(2);
 /// How many times to look for the controller's explanation, and the pause in between: after an
 /// election, the new controller needs a moment.
@@ -79,7 +80,7 @@ impl Operator {
     }
 }
 
-/// The answer to a request; an error is the answer of a request that ended early.
+/// The answer to a request. `Err` holds the answer if the request ended early.
 type Served = Result<Answer, Answer>;
 
 async fn serve(agent: &Context, request: &Request) -> Served {
@@ -114,8 +115,8 @@ async fn records(agent: &Context) -> Option<Records> {
     topology::records(&agent.store, &Records::for_requests(), READ).await.ok()
 }
 
-/// Reads the data for checking a change. If the store answers, there is a quorum. A controller that
-/// reported none made its check during an election, and will soon write a new explanation.
+/// Reads the data for checking a change. If the store answers, there is a quorum. If the controller
+/// reported no quorum, it made its check during an election, and will soon write a new explanation.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {
@@ -127,8 +128,8 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
         {
             return Ok(RequestContext { seen: explanation.seen, records });
         }
-        // The host that creates a cluster writes both records at once. A client of an external etcd
-        // writes only the first one.
+        // The host that creates a cluster writes `cluster` and `size` together. A client of an
+        // external etcd writes only `cluster`.
         if records.cluster.is_some() && records.size.is_none() {
             return Err(Answer::Refused(FOREIGN.into()));
         }
@@ -145,7 +146,7 @@ fn silence(agent: &Context) -> String {
     view.missing().unwrap_or_else(|| "the store does not answer".into())
 }
 
-/// `quorate cluster status`. The report leaves out what cannot be read.
+/// `quorate cluster status`. The report leaves out data that cannot be read.
 async fn status(agent: &Context) -> Report {
     let (records, members) = tokio::join!(records(agent), topology::member_statuses(agent));
     let status = agent.status.borrow().clone();
@@ -159,7 +160,7 @@ async fn status(agent: &Context) -> Report {
 }
 
 /// `quorate cluster explain`: the last explanation of a controller. Only the controller knows how
-/// long a voter has been unreachable, so this host could not write one.
+/// long a voter has been unreachable, so this host cannot build the explanation itself.
 async fn explain(agent: &Context) -> Served {
     let Some(records) = records(agent).await else {
         return Err(Answer::Refused(format!("cannot explain the membership: {}", silence(agent))));

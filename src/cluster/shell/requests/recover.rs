@@ -1,5 +1,5 @@
 //! `quorate cluster recover` on a host whose agent runs: the agent ends, recovers its state
-//! directory and starts again. A recovery that would fail later is rejected before that.
+//! directory and starts again. A recovery that would fail is rejected before the agent ends.
 
 use super::Served;
 use crate::cluster::recovery;
@@ -15,7 +15,8 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
     let recovery = match recovery {
         Recovery::LostQuorum { from, peer, addresses_changed } => {
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The agent asked the others with certificates that are not in the state directory.
+            // The recovery cannot ask the other voters if the certificates are outside the state
+            // directory. The agent has just asked them, so it sets `from` to skip that check.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);
@@ -49,7 +50,7 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
 }
 
 /// Checks that the quorum is lost, as far as a running agent can tell. Returns false if the
-/// recovery has to check that later.
+/// recovery has to check the quorum later.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     if view.quorum {
@@ -72,7 +73,8 @@ async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
         ));
     };
     let Some(known) = statuses.get(&own.id) else {
-        // Its etcd does not run, so its log is not known yet. The recovery checks it later.
+        // This host's etcd does not run, so its log position is not known yet. The recovery checks
+        // the position later.
         return Ok(false);
     };
     let others = view.voters().filter(|one| one.id != own.id);

@@ -17,7 +17,8 @@ use crate::cluster::state_folder::StateIdentity;
 
 /// How long a member with data waits for an answer. Members without a quorum accept connections,
 /// but may not answer before this member runs. The time is long enough for a cluster that has a
-/// quorum, even on a slow network: a copy of one of its members must find it before it starts.
+/// quorum, even on a slow network. This matters for a cloned member, which must find the cluster
+/// before it starts etcd.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns all hosts that may know the cluster: those that answered last time, then the seeds.
@@ -109,8 +110,8 @@ async fn contact(
             // than our member.
             continue;
         }
-        // One list with our member is enough to try: etcd itself knows whether the member was
-        // removed.
+        // If any list contains our member, try to start it: etcd itself knows whether the member
+        // was removed.
         let listed = listed || contacted.answer == Contact::Answers(Listed::Yes);
         contacted.answer = Contact::Answers(if listed { Listed::Yes } else { Listed::No });
         contacted.led |= led;

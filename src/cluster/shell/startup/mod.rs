@@ -34,9 +34,10 @@ use crate::store::etcd::{Endpoints, EtcdStore};
 
 /// How long the start waits for the name claim, if other members answer.
 const CLAIM: Duration = Duration::from_secs(2);
-/// If a task ends after this time, the agent restarts, since such a failure is rare.
+/// If a task ends after the agent has run this long, the agent restarts instead of exiting, since
+/// such a failure is rare.
 const SETTLED: Duration = Duration::from_secs(60);
-/// How many orders can wait. Each one ends the agent, so a second one is rejected.
+/// How many orders can be queued. Each order ends the agent, so a second order is rejected.
 const ORDERS: usize = 1;
 
 /// Starts the membership. It returns after all checks of the start. The cluster may still be
@@ -58,8 +59,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // Other hosts wait for the host that creates the cluster, and for former members. A host that
-    // only offers to serve has time.
+    // Other hosts wait for the host that creates the cluster, and for members that restart, so
+    // these hosts hurry. A host that only offers to serve need not hurry.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -82,8 +83,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // Without a leader, the others may be waiting for this member. Then etcd itself checks its
-    // version.
+    // Check the version only if the cluster has a leader. Otherwise the other members may be
+    // waiting for this member, and the check is left to etcd.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
@@ -107,7 +108,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         Endpoints::with_access(known, identity.cluster_id, ours, Arc::clone(&tls.access));
     let (orderer, ordered) = mpsc::channel(ORDERS);
     let agent = agent(&config, addresses, listen, server, folder, (endpoints, rpc, tls, orderer))?;
-    // Without a leader, no name can be claimed, and the others may be waiting for this member.
+    // Claim the name now only if there is a leader. Without a leader, the claim cannot succeed, and
+    // the other members may be waiting for this member.
     if contact.led {
         claim_early(&agent).await?;
     }
@@ -125,7 +127,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects a host that would be alone because the name of its seed leads back to it.
+/// Rejects the start if this host would create its own cluster only because a seed's name wrongly
+/// resolves to this host.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -149,7 +152,7 @@ enum Server {
 }
 
 impl Server {
-    /// The same value for [`startup::decide`].
+    /// Converts this value to the input of [`startup::decide`].
     fn kind(&self) -> startup::Server {
         match self {
             Server::Etcd(_) => startup::Server::Etcd,
@@ -158,8 +161,8 @@ impl Server {
         }
     }
 
-    /// Returns a reason if this etcd is too new for the data that the last one wrote. An older etcd
-    /// is checked elsewhere: it may be used as long as another member has its version.
+    /// Returns a reason if this etcd is too new for the data that the previous etcd wrote. An older
+    /// etcd is checked elsewhere: it may be used as long as another member has its version.
     fn cannot_follow(&self, folder: &state_folder::StateFolder) -> Option<String> {
         let last = Version::parse(&folder.identity().etcd?)?;
         let Server::Etcd(program) = self else { return None };
@@ -220,8 +223,8 @@ async fn resolve(urls: &[Url], tls: bool) -> Result<Vec<String>, StartError> {
         }
         let looked_up = tokio::net::lookup_host((url.host.as_str(), url.port)).await;
         let mut answers: Vec<SocketAddr> = looked_up.map(Iterator::collect).unwrap_or_default();
-        // Debian maps a host's own name to 127.0.1.1. If the name has another address too, that one
-        // is meant.
+        // Debian maps a host's own name to 127.0.1.1. If the name has another address too, use that
+        // address.
         if answers.iter().any(|a| !a.ip().is_loopback()) {
             answers.retain(|a| !a.ip().is_loopback());
         }
@@ -289,7 +292,7 @@ fn agent(
     status.etcd = program.as_ref().map(|e| e.version.to_string());
     let own_url = reached_here(&listen);
     // Our own etcd is reached at the address where it listens, but its certificate has the
-    // advertised one.
+    // advertised address.
     if let Some(url) = addresses.client.first().and_then(|url| Url::parse("", url, 1).ok()) {
         tls.access.set_alias(&own_url, &url.host);
     }
@@ -369,7 +372,7 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
 }
 
 /// Runs the tasks until a stop is requested, and then stops. If a task ends by itself, the agent
-/// restarts. It exits instead if it has just started, since the task would fail again.
+/// restarts. An agent that has just started exits instead, since the task would fail again.
 async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
     let began = Instant::now();
     let (mut loops, mut deciding, mut keeping) = begin(&agent, first);

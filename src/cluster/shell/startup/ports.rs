@@ -11,7 +11,7 @@ use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
 /// How long the ports of an etcd may stay in use after its process is no longer visible: the kernel
-/// removes its arguments before its sockets.
+/// removes the command line of a process before it closes the sockets.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);
@@ -54,8 +54,8 @@ fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
     Err(taken(at, flag, owner(at), other_user(at)))
 }
 
-/// Returns the error for a port in use. Without the right to inspect other users' processes, it
-/// names only the user.
+/// Returns the error for a port in use. Without the right to inspect other users' processes, the
+/// error names only the user.
 fn taken(
     at: SocketAddr,
     flag: &'static str,

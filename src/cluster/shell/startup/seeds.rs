@@ -1,5 +1,5 @@
 //! Finds the seeds that are this host itself under another name, so that all hosts can have the
-//! same list. A name that does not resolve counts as another host, which may start later.
+//! same list of seeds. A name that does not resolve counts as another host, which may start later.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::ident::HostName;
 /// How long a name lookup may take, since it delays the start.
 const LOOKUP: Duration = Duration::from_secs(2);
 
-/// Debian maps a host's own name to this address, and no other name, whatever address the host has.
+/// Debian maps a host's own name to this address, regardless of the host's real address. No other
+/// name maps to it.
 const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// The names of this host.
@@ -36,7 +37,7 @@ impl Names {
     }
 }
 
-/// Seeds, sorted by the hosts that they lead to.
+/// Seeds, grouped by whether they resolve to this host.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sorted {
     /// Other hosts.
@@ -78,7 +79,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
         let everywhere = |own: &SocketAddr| own.ip().is_unspecified() && own.port() == at.port();
         listen.contains(at) || (listen.iter().any(everywhere) && is_here(at.ip()))
     };
-    // Any other name on loopback may be a mistake. A host without seeds would create a new cluster.
+    // Only 127.0.1.1 marks a name as this host's own. Another name on loopback may be a mistake,
+    // and dropping that seed could make this host create a new cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);
@@ -90,7 +92,7 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     }
 }
 
-/// Whether this host has the address: it can listen only on its own ones.
+/// Whether this host has the address. The test is a bind, which works only on local addresses.
 fn is_here(address: IpAddr) -> bool {
     TcpListener::bind((address, 0)).is_ok()
 }
@@ -114,7 +116,7 @@ mod tests {
             ("http://192.0.2.1:2379", "192.0.2.1:2379", "0.0.0.0:2379", Elsewhere),
             // Several agents run on one machine, each with its own address.
             ("http://127.0.0.2:2379", "127.0.0.2:2379", "127.0.0.1:2379", Elsewhere),
-            // The machine was cloned from that of the seed, with its /etc/hosts.
+            // The machine was cloned from the seed's machine, including /etc/hosts.
             ("http://db1:2379", "127.0.1.1:2379", "10.0.0.1:2379", Mistaken),
             ("http://db1:2379", "127.0.1.1:2379", "0.0.0.0:2379", Mistaken),
         ] {

@@ -1,6 +1,6 @@
 //! The state directory: locked while the agent runs, readable only for its user, with
 //! `identity.json` written atomically. A directory of another host is rejected, and a start that
-//! fails leaves it as it was.
+//! fails leaves the directory unchanged.
 
 pub mod reset;
 
@@ -23,10 +23,11 @@ use crate::cluster::topology::last_members;
 use crate::cluster::topology::last_members::KnownMember;
 use crate::ident::HostName;
 
-/// How many data directories are kept that the agent archived by itself.
+/// How many automatically archived data directories are kept.
 const ARCHIVES_KEPT: usize = 3;
 
-/// The reason in the name of an archive that a person asked for. The agent never removes it.
+/// The reason in the name of an archive that a person asked for. The agent never removes such an
+/// archive.
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The files that agents keep in a state directory, and those that a file system may have in its
@@ -84,8 +85,8 @@ impl Drop for Taken {
         if !self.kept.load(Ordering::Relaxed) {
             self.undo();
         }
-        // Closing the file is not enough. A program that is just being started, such as etcd or a
-        // command, also has the file open until it runs.
+        // Unlock explicitly, since closing the file is not enough. A child process, such as etcd or
+        // a command, also has the file open between its fork and its exec.
         drop(self.lock.unlock());
     }
 }
@@ -185,8 +186,8 @@ impl StateFolder {
     }
 
     /// Rejects a standalone agent if the directory belongs to a member or client of a cluster. Such
-    /// an agent would see no exports of other hosts, and would treat the files collected from them
-    /// as foreign.
+    /// an agent would see no exports of other hosts, and would treat the files collected from those
+    /// hosts as foreign.
     ///
     /// # Errors
     /// The directory belongs to a cluster.
@@ -241,7 +242,7 @@ impl StateFolder {
     pub fn data(&self) -> DataOwner {
         let newest = match self.newest_log() {
             None => return DataOwner::None,
-            // etcd itself checks data that cannot be read.
+            // Unreadable data count as ours, which leaves the check to etcd.
             Some(Err(_)) => return DataOwner::Ours,
             Some(Ok(newest)) => newest,
         };
@@ -262,7 +263,7 @@ impl StateFolder {
     /// archives that an agent made by itself.
     ///
     /// # Errors
-    /// The file system refused.
+    /// A file system operation failed.
     pub fn archive(&self, reason: &str) -> io::Result<()> {
         let data = self.etcd_dir();
         if !data.exists() {
@@ -271,8 +272,9 @@ impl StateFolder {
         let archive = self.path().join("archive");
         fs::create_dir_all(&archive)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Names sort by age, so the oldest are removed first. Data of failed attempts to join go
-        // even before them, so that they never replace data that somebody may need.
+        // Names sort by age, so the oldest are removed first. Data of failed attempts to join are
+        // removed before all other archives, so that they never displace data that somebody may
+        // need.
         let name = format!("{:012}.{:09}-{reason}", now.as_secs(), now.subsec_nanos());
         fs::rename(&data, archive.join(name))?;
         let all: Vec<PathBuf> =
@@ -365,7 +367,7 @@ fn refuse_other_use(path: &Path) -> Result<(), StartError> {
     // The state directories of several hosts on one machine may be in one directory.
     let other = entries.flatten().find(|entry| {
         let name = entry.file_name();
-        // This file remains if the first start was killed while it wrote.
+        // This file remains if the first start was killed in the middle of a write.
         let text = name.to_string_lossy();
         let draft = text.starts_with(".tmp")
             || text.strip_suffix(".new").is_some_and(|name| KNOWN.contains(&name));
@@ -385,7 +387,7 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that names the holder.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // A round fails only if another agent was rejected and removed its lock file.
+    // The loop repeats only if another agent was rejected and removed its lock file.
     loop {
         let there = file.exists();
         // The file must not be truncated: its text belongs to the holder until this process has the
@@ -456,8 +458,8 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Finds the state directory below `root` that this machine used under its earlier name, if nobody
-/// had chosen that name.
+/// Finds the state directory below `root` that this machine used under its earlier name.
+/// Directories with an explicitly chosen host name are ignored.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {
@@ -499,7 +501,7 @@ pub(super) fn boot() -> String {
 /// Replaces a file completely or not at all: write, fsync, rename, fsync of the directory.
 ///
 /// # Errors
-/// The file system refused.
+/// A file system operation failed.
 pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     let mut file = tempfile::NamedTempFile::new_in(folder)?;

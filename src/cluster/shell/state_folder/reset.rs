@@ -13,9 +13,8 @@ use crate::ident::HostName;
 /// of the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
-/// Files about other hosts: their exports, resources to remove after the exports are
-/// withdrawn, and certificates. With these files, it would still trust all hosts of the old
-/// cluster.
+/// Files about other hosts: their exports, resources to remove after the exports are withdrawn, and
+/// certificates. If these files stayed, the host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The key for sealed fields, and passwords that were made for the host.
@@ -39,8 +38,8 @@ pub struct Keep {
     /// The identity of the directory, with its keys and passwords. A copy of another host's
     /// directory needs new ones.
     pub identity: bool,
-    /// Certificates, and what is known about other hosts. A host needs them to join its cluster
-    /// again after that was restored from a snapshot.
+    /// Certificates, and the data about other hosts. A host needs them to rejoin a cluster that was
+    /// restored from a snapshot.
     pub others: bool,
 }
 
@@ -57,7 +56,7 @@ pub fn run(
     forget(path, host, why, Keep { identity: !new_identity, others: true })
 }
 
-/// Forgets the cluster, except for what `keep` names.
+/// Forgets the cluster, except for the files that `keep` names.
 ///
 /// # Errors
 /// An agent uses the directory, or the file system reported an error.

@@ -1,5 +1,5 @@
 //! The certificate authority of a cluster: its certificate and key, and the certificates that it
-//! issues. Names and keys in requests were checked before.
+//! issues. The caller must have checked the names and keys in a request.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ impl Authority {
         self.issue_as(false, host, known_by, public_key, validity)
     }
 
-    /// The same, and marks the host as a member if `member` is set.
+    /// Issues a certificate for a host, and marks the host as a member if `member` is set.
     pub(super) fn issue_as(
         &self,
         member: bool,
@@ -130,8 +130,8 @@ impl Authority {
     }
 }
 
-/// Returns the contents of the CA's certificate. They follow from the key, so the key is enough to
-/// issue certificates.
+/// Returns the contents of the CA's certificate. They are derived from the key, so the key is
+/// enough to issue certificates.
 fn params(key: &KeyPair) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     let hash = digest(key.public_key_raw());
@@ -170,7 +170,7 @@ mod tests {
     fn issued_certificate_is_valid_for_its_names_and_period() {
         let now = 1_800_000_000;
         let (certificate, secret) = make(now).unwrap();
-        // The CA is loaded as on another voter.
+        // Load the CA in the same way as another voter would.
         let authority = Authority::load(certificate.clone(), &secret).unwrap();
         let public = public(&key().unwrap()).unwrap();
         let validity = Validity::new(now, 100);

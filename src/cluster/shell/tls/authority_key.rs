@@ -39,7 +39,7 @@ pub(super) async fn hold(agent: &Arc<Context>) {
     tokio::join!(serves, revoked::follow(agent), take_again(agent), enter(agent));
 }
 
-/// Gets the CA's key if it is missing, and a certificate for members.
+/// Gets the CA's key if it is missing, and a member certificate.
 async fn take(agent: &Context) {
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
@@ -47,8 +47,8 @@ async fn take(agent: &Context) {
             tokio::time::sleep(AGAIN).await;
         }
     }
-    // If a voter of an earlier version issued the certificate, this host issues the right one to
-    // itself now.
+    // If a voter of an earlier version issued the certificate, this host issues a member
+    // certificate to itself now.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
@@ -90,15 +90,15 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
     prove(&material, &key, &tls.host)?;
     tls.set_key(key);
     tls.take(material);
-    // A connection keeps the certificate that it was opened with. New ones use the certificate of a
-    // key holder.
+    // Reconnect with the certificate for holders of the CA's key, since a connection keeps the
+    // certificate that it was opened with.
     agent.rpc.renew();
     agent.endpoints.reconnect();
     tls.save().map_err(|why| why.to_string())
 }
 
-/// Checks that a key belongs to the CA that this host trusts. A certificate issued with it must be
-/// valid.
+/// Checks that a key belongs to the CA that this host trusts. A certificate issued with the key
+/// must be valid.
 fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let own = material.own.as_ref().ok_or("there is no certificate")?;
     let (now, authority) = (now_seconds(), Authority::load(material.authority.clone(), key)?);
@@ -109,7 +109,7 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     held.map_err(|fault| format!("the key does not belong to the CA certificate: {fault:?}"))
 }
 
-/// Whether a key belongs to the CA that issues certificates, which is the first of these.
+/// Whether a key belongs to the CA that issues certificates, which is the first in `authorities`.
 pub(super) fn issues(authorities: &str, key: &Secret) -> bool {
     let first = check::certificates(authorities.as_bytes()).ok();
     let first = first.and_then(|all| check::key_digest(all.first()?));

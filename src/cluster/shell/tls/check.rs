@@ -17,7 +17,7 @@ use crate::cluster::tls::{join, names};
 /// Why a certificate is not accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It expired at this time.
+    /// The certificate expired at this time.
     Ended(u64),
     /// It is valid only from this time on.
     NotYet(u64),
@@ -88,14 +88,14 @@ pub(super) fn fault(error: &CertificateError) -> Fault {
     }
 }
 
-/// `DnsName("h1")` as `h1`.
+/// Converts `DnsName("h1")` to `h1`.
 fn plain(presented: &str) -> String {
     let inner = presented.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
     inner.unwrap_or(presented).trim_matches('"').to_owned()
 }
 
 /// Returns the time in which a certificate is valid. The library reports each limit only in an
-/// error, so this checks the certificate at the beginning and at the end of time.
+/// error, so this checks the certificate at a very early and a very late date.
 pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity> {
     let mut roots = RootCertStore::empty();
     // Any CA will do, since the library checks the dates first.

@@ -44,7 +44,7 @@ impl Material {
         check::certificates(cert.as_bytes()).ok()?.first().and_then(check::validity)
     }
 
-    /// Whether the certificate is valid for `name`, for a host that trusts the same CAs.
+    /// Whether a host that trusts the same CAs would accept the certificate for `name`.
     pub(super) fn check(&self, name: &str, now: u64) -> Result<(), Fault> {
         let (cert, _) = self.own.as_ref().ok_or_else(|| Fault::Other("there is none".into()))?;
         let chain = check::certificates(cert.as_bytes()).map_err(Fault::Other)?;
@@ -67,7 +67,7 @@ pub(super) fn load(
     load_client(flags, &trust, names, now)
 }
 
-/// The same for a host that may have no certificate of its own.
+/// Reads and checks the files of a host that may have no certificate of its own.
 pub(super) fn load_client(
     flags: Flags,
     trust: &Trust,
@@ -135,7 +135,7 @@ pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError
     let found = std::fs::metadata(file);
     let mode = found.map_err(|error| bad(format!("it cannot be read: {error}")))?;
     let mode = mode.permissions().mode() & 0o777;
-    // A group may have access to a key, such as Debian's ssl-cert.
+    // A group, such as Debian's ssl-cert, may have read access to a key.
     if mode & 0o027 != 0 {
         let file = file.display();
         return Err(bad(format!(

@@ -1,5 +1,5 @@
-//! Checks a request before a voter issues a certificate or sends the CA's key: the sender, an
-//! operator's settings for the host, and whether a name belongs to another host.
+//! Checks a request before a voter issues a certificate or sends the CA's key. The checks cover the
+//! sender, an operator's settings for the host, and whether a name belongs to another host.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
@@ -47,12 +47,13 @@ pub(super) struct Asker {
 }
 
 impl Asker {
-    /// Checks that the certificate belongs to this host. The handshake has checked already that the
-    /// CA issued it.
+    /// Checks that the certificate belongs to `host`. The handshake has checked already that the CA
+    /// issued it.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
         if names::of_deployer(host).is_some() {
-            // A certificate for clients alone, so it is not valid for a server. A host could have
-            // requested this name from a voter that does not reserve it, but never as the only one.
+            // A deployer has a client certificate, which cannot be verified as a server's. So
+            // require that the deployer's name is its only name. A host could have obtained this
+            // name from a voter that does not reserve it, but only together with other names.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -123,7 +124,7 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
 
 /// Rejects names and addresses of other running hosts. There are three exceptions: the request
 /// comes from the same address, the host's certificate has the name already, or an operator has
-/// allowed to share it.
+/// allowed hosts to share the name.
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,
@@ -191,7 +192,7 @@ pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), 
         let has = |entry: &Entry| {
             keys::read::<IssuedRecord>(&entry.value).is_some_and(|one| one.keys.contains(key))
         };
-        // A request for another host's key cannot be a coincidence.
+        // Reject another host's key: two hosts never have the same key by chance.
         if issued.iter().any(|entry| entry.key != place && has(entry)) {
             return Err(JoinRefusal::KeyOfOther.into());
         }

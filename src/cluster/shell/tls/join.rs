@@ -18,8 +18,8 @@ const TRUSTED: &str = "the join token";
 const AGAIN: Duration = Duration::from_millis(250);
 
 impl Credentials {
-    /// Requests a certificate if it is missing, and tries each seed once. It is no error if none
-    /// answers.
+    /// Requests a certificate if it is missing, and tries each seed once. It is not an error if no
+    /// seed answers.
     pub(in crate::cluster::shell) async fn admit(&self, seeds: &[Url]) -> Result<(), TlsError> {
         if !self.by_authority() || self.material.borrow().is_some() || seeds.is_empty() {
             return Ok(());
@@ -69,7 +69,7 @@ impl Credentials {
     }
 }
 
-/// Waits until this host has a certificate, or needs none. It reports what it is waiting for.
+/// Waits until this host has a certificate, or needs none. Reports the reason for the wait.
 pub(in crate::cluster::shell) async fn obtained(agent: &Context, tell: &Tell) {
     let (tls, seeds) = (&agent.tls, &agent.addresses.seeds);
     while tls.by_authority() && tls.material.borrow().is_none() {

@@ -55,7 +55,8 @@ async fn post_within<T: DeserializeOwned>(
 ) -> Result<T, Failed> {
     let deadline = Instant::now() + patience;
     let silent = |why: &str| Failed::Silent(format!("{}: {why}", at.text));
-    // These errors differ, since a network that drops packets is another problem than a busy host.
+    // Connecting and answering have separate timeout errors, to distinguish a network that drops
+    // packets from a busy host.
     let connected = timeout_at(deadline, TcpStream::connect((at.host.as_str(), at.port))).await;
     let connected = connected.map_err(|_| silent("no connection in time"))?;
     let stream = connected.map_err(|why| silent(&why.to_string()))?;
@@ -89,7 +90,7 @@ async fn send(
         })?;
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|why| silent(&why))?;
-    // Ends with the answer, or when the sender is dropped.
+    // The task ends after the response, or when the sender is dropped.
     tokio::spawn(connection);
     let body = serde_json::to_vec(body).map_err(|why| silent(&why))?;
     let request = Request::post(path).header(HOST, at.host.as_str());
@@ -130,8 +131,8 @@ mod tests {
     async fn missing_connection_differs_from_missing_answer() {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        // This listener accepts no connection. The kernel completes the first ones, and drops later
-        // packets.
+        // This listener accepts no connection. The kernel completes the first few handshakes, and
+        // drops later packets.
         let silent = socket.listen(1).unwrap();
         let at = silent.local_addr().unwrap();
         assert_eq!(asked(at.port()).await, "it: no answer in time");

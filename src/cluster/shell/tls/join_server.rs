@@ -1,8 +1,8 @@
 //! The join port of a voter. It issues certificates to hosts with a token or a valid certificate,
 //! and sends the CA's key to members.
 //!
-//! Clients cannot hold it up: connections, the size of a request and its time are bounded, and a
-//! newer connection takes the place of an idle one.
+//! Clients cannot block the port: the number of connections and the size and duration of a request
+//! are limited. A newer connection takes the place of an idle one.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -75,7 +75,8 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
     let mut served: Vec<(IpAddr, AbortHandle)> = Vec::new();
     loop {
         let Ok((stream, from)) = listener.accept().await else {
-            // There are no free file descriptors, and no event when one is free again.
+            // Pause and retry: the process is out of file descriptors, and no event reports when
+            // one is free again.
             tokio::time::sleep(PAUSE).await;
             continue;
         };
@@ -97,8 +98,8 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
     }
 }
 
-/// Returns the connection to close for a new one: the oldest from the address with most
-/// connections. The list is sorted by age and not empty.
+/// Returns the connection to close to make room for a new one: the oldest from the address with the
+/// most connections. The list is sorted by age and not empty.
 fn crowding(from: &[IpAddr]) -> usize {
     let count = |one: &IpAddr| from.iter().filter(|other| *other == one).count();
     let most = from.iter().map(count).max().unwrap_or_default();

@@ -12,8 +12,8 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::{NewToken, Token, TokenRecord};
 use crate::store::{Compare, Op, Store, Txn};
 
-/// How long the record of a token remains after the token has expired. A host that comes too late
-/// then gets the reason.
+/// How long the record of a token remains after the token has expired. During this time, a late
+/// host learns that its token has expired.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
 /// The purpose of a token.
@@ -39,7 +39,8 @@ pub async fn mint(
     mint_shared(store, state, host, terms, (TokenUse::Join, &[])).await
 }
 
-/// The same, for hosts that share these names and addresses with others.
+/// Creates a token for the given purpose. Hosts that use it may share the names and addresses in
+/// `shared` with other hosts.
 pub(in crate::cluster::shell) async fn mint_shared(
     store: &dyn Store,
     state: &Path,
@@ -53,7 +54,7 @@ pub(in crate::cluster::shell) async fn mint_shared(
          certificates come from files"
             .to_owned()
     })?;
-    // The CA that issues certificates comes first while it is being replaced.
+    // While the CA is being replaced, the file lists the issuing CA first.
     let authority = check::certificates(&authority)?;
     let authority = authority.first().ok_or("there is no CA certificate")?;
     let mut random = [0; 22];

@@ -1,5 +1,5 @@
-//! Certificates of this host while it runs: read, requested, renewed and used.
-//! [`crate::cluster::tls`] decides which files are used, what a token is worth and when to renew.
+//! Reads, requests, renews and provides the certificates of this host. [`crate::cluster::tls`]
+//! decides which files are used, whether a token is valid, and when to renew.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -80,9 +80,9 @@ pub(super) struct Credentials {
     next: Mutex<Option<Secret>>,
     /// The data for a certificate request to the CA.
     asking: Option<Asking>,
-    /// This host is a member or about to become one, so it needs a certificate for members.
+    /// This host is a member or about to become one, so it needs a member certificate.
     member: AtomicBool,
-    /// How long certificates from this host are valid, in seconds.
+    /// How long certificates issued by this host are valid, in seconds.
     lifetime: u64,
     /// Describes the trusted CAs in errors.
     trusted: String,
@@ -117,8 +117,8 @@ impl Credentials {
     /// Uses this certificate and these CAs from now on.
     fn take(&self, material: Material) {
         let own = material.own.as_ref().map(|(cert, key)| (cert.as_str(), key.expose()));
-        // A host with the CA's key is a member and changes the membership. etcd allows that only to
-        // `root`.
+        // A host with the CA's key is a member and changes the membership. etcd allows only `root`
+        // to do so.
         let acting = self.key().and_then(|key| mint::operator(&material, &key));
         let own = own.map(|(cert, key)| (acting.as_deref().unwrap_or(cert), key));
         self.access.set_tls(&material.authority, own);
@@ -144,7 +144,7 @@ impl Credentials {
         self.member.load(Ordering::Relaxed)
     }
 
-    /// Whether this host's certificate is one for members.
+    /// Whether this host has a member certificate.
     fn is_marked(&self) -> bool {
         let held = |material: Material| material.check(names::MEMBER, super::now_seconds()).is_ok();
         self.material().is_some_and(held)
@@ -239,8 +239,8 @@ impl Credentials {
         }
     }
 
-    /// Rejects seeds if a handshake shows that they can never accept this host. One seed that
-    /// answers is enough. A missing answer is no reason to reject them.
+    /// Rejects the seeds if a handshake shows that they can never accept this host. The check
+    /// passes if one seed answers. Seeds are not rejected merely because they do not answer.
     pub(super) async fn examine(
         &self,
         addresses: &Addresses,
@@ -281,7 +281,7 @@ const OPERATOR_KEY: &str = "operator.key";
 const CERT: &str = "host.crt";
 const KEY: &str = "host.key";
 
-/// Returns the directory of these files.
+/// Returns the directory of the TLS files.
 fn folder(state: &Path) -> PathBuf {
     state.join("tls")
 }

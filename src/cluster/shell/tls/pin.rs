@@ -24,8 +24,8 @@ pub(super) fn client(authority: &str) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|why| why.to_string())?;
-    // The library calls every custom verifier dangerous. This one checks all that the standard one
-    // does.
+    // The library calls every custom verifier dangerous. This verifier makes all the checks of the
+    // standard verifier.
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(pin));
     Ok(builder.with_no_client_auth())
 }

@@ -142,7 +142,7 @@ fn of_authority(
 }
 
 /// Whether the token names a newer CA than the one that issued this host's certificate. Then the CA
-/// was replaced while the host was off. It is no error if the file of a used token is gone.
+/// was replaced while the host was off. It is not an error if the file of a used token is gone.
 fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags) -> bool {
     let Ok(Some(token)) = token(flags) else { return false };
     let older = std::fs::read_to_string(credentials.folder.join(REPLACED)).unwrap_or_default();
@@ -174,7 +174,7 @@ fn read(credentials: &Credentials, name: &str) -> Result<Option<Secret>, TlsErro
 }
 
 /// Returns the certificate that was issued to this host, if it is still valid. A host with the CA's
-/// key replaces an expired one.
+/// key replaces an expired certificate itself.
 fn issued(
     credentials: &Credentials,
     may_ask: bool,

@@ -1,4 +1,4 @@
-//! Explains why a seed that is reachable does not accept this host, by one TLS handshake.
+//! Uses one TLS handshake to find out why a reachable seed does not accept this host.
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) struct Shown<'a> {
 
 /// Returns why a seed that did not answer rejects this host, if a handshake shows it.
 pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
-    // A failed connection costs less than preparing a handshake.
+    // Try a plain connection first, which costs less than preparing a handshake.
     let there = TcpStream::connect((seed.host.as_str(), seed.port));
     timeout(HANDSHAKE, there).await.ok()?.ok()?;
     let fault = match (seed.tls, shown.material) {

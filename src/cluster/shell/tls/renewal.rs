@@ -24,7 +24,7 @@ use crate::store::{Entry, Store};
 
 /// The pause before this host asks again for the key or a new certificate.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
-/// How many times to request a certificate for members before etcd starts without one.
+/// How many times to request a member certificate before etcd starts without one.
 const TRIES: usize = 8;
 /// After how many failed renewals the warning is repeated.
 const TELL_AGAIN: u32 = 3600;
@@ -61,7 +61,8 @@ pub(super) fn read_files(plan: &Plan, names: &[String]) -> Result<Option<Materia
     }
 }
 
-/// Renews this host's certificate when a third of its time is left, or when the host has new names.
+/// Renews this host's certificate when a third of its lifetime is left, or when the host has new
+/// names.
 pub(super) async fn renew(agent: &Context) {
     let tls = &agent.tls;
     let mut held = tls.material.subscribe();
@@ -114,8 +115,8 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
     tls.accept(anybody(agent, join::CERTIFICATE, &request).await?)
 }
 
-/// Gets a certificate for members before etcd starts. A voter of an earlier version issues one
-/// without the mark. That is good enough as long as there are such voters.
+/// Gets a member certificate before etcd starts. A voter of an earlier version issues an ordinary
+/// host certificate instead, which is sufficient as long as there are such voters.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -136,8 +137,8 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Makes our etcd accept only certificates of members from other members. This needs a record of
-/// every member's certificate, and takes effect when etcd starts next.
+/// Makes our etcd accept only peers that present a member certificate. This needs a record of every
+/// member's certificate, and takes effect when etcd starts next.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -152,7 +153,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // With this setting, a host of an earlier version could no longer become a member.
+            // Check all hosts first: with this setting, a host of an earlier version could no
+            // longer become a member.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

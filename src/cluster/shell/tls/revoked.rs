@@ -42,7 +42,7 @@ impl Credentials {
 
     fn write_revocations(&self, keys: &[String]) -> io::Result<()> {
         let Some(file) = self.revocations() else { return Ok(()) };
-        // etcd compares only the numbers, so any key can sign the list.
+        // etcd compares only the serial numbers, so any key can sign the list.
         let own = match &self.asking {
             Some(asking) => asking.key.clone(),
             None => authority::key().map_err(io::Error::other)?,
@@ -87,8 +87,8 @@ pub(super) async fn follow(agent: &Arc<Context>) {
     }
 }
 
-/// Creates the list from the SHA-256 of each public key. It has DER form, the only one that etcd
-/// 3.6 reads.
+/// Creates the list from the SHA-256 of each public key. The list is in DER format, the only format
+/// that etcd 3.6 reads.
 fn list(signer: &Secret, keys: &[String], now: u64) -> Result<Vec<u8>, String> {
     let key = KeyPair::from_pem(signer.expose()).map_err(|why| why.to_string())?;
     let params = CertificateParams::new(Vec::new()).map_err(|why| why.to_string())?;

@@ -65,7 +65,7 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
     let mut trusted = trusted(&material.authority)?;
     if !trusted.iter().any(|one| one.0 == new) {
         if !is_confirmed(&record, &material) {
-            // Either the CA did not sign this record, or it belongs to an earlier change.
+            // Ignore the record: either the CA did not sign it, or it belongs to an earlier change.
             return Ok(());
         }
         // Every member gets the key before it is needed, since the host that created it may fail.
@@ -224,8 +224,8 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let found = record(agent).await?;
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
-        // If no member has the new key, the host that created it is lost. Then this creates another
-        // CA.
+        // If no member has the new key, the host that created it is lost. In that case, create
+        // another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {
@@ -262,7 +262,7 @@ async fn view(agent: &Context, record: Option<AuthorityRecord>) -> Result<View, 
     Ok(View { stage: Some(record.stage), waiting })
 }
 
-/// Creates a new CA. Its key is not used until all hosts trust it.
+/// Creates a new CA. Its key is not used until all hosts trust the new CA.
 async fn begun(agent: &Context) -> Result<AuthorityRecord, String> {
     let tls = &agent.tls;
     let current =

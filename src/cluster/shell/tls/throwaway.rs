@@ -22,7 +22,7 @@ pub(in crate::cluster::shell) struct Throwaway {
     pub(in crate::cluster::shell) files: Files,
     /// Connects to this etcd as `root`.
     pub(in crate::cluster::shell) access: Arc<Access>,
-    /// The directory of the files, which is removed with this value.
+    /// The directory of the files, which is removed when this value is dropped.
     _folder: tempfile::TempDir,
 }
 
@@ -48,7 +48,7 @@ pub(in crate::cluster::shell) fn make(folder: &Path) -> Result<Throwaway, String
     }
     let access = Access::new(None);
     access.set_tls(&certificate, Some((acting.as_str(), client.expose())));
-    // The port is free again when etcd starts.
+    // Find a free port. The listener is closed before etcd starts.
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
     let url = format!("https://{}", port.map_err(|why| why.to_string())?);
     Ok(Throwaway { url, files, access, _folder: folder })

@@ -51,8 +51,8 @@ pub(super) async fn members(agent: &Context, cluster: u64) -> Option<Vec<Member>
 }
 
 /// Returns the status of member `id`, and the URL that it came from. An etcd that was started
-/// without a quorum answers only at its peer port: `early` is the URL of that port, if it may be
-/// asked.
+/// without a quorum answers only at its peer port. `early` is the URL of that port, or `None` to
+/// skip the port.
 pub(super) async fn member_status(
     agent: &Context,
     id: u64,
@@ -107,8 +107,8 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
-        // A store that rejects this host reports that as a permanent error only to reads. After a
-        // failed watch, a read therefore comes first.
+        // After a failed watch, try a read first. If the store rejects this host, only a read
+        // returns a permanent error.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {

@@ -1,8 +1,9 @@
-//! Keeps the status of the cluster up to date, on every host for itself.
+//! Keeps this host's view of the cluster up to date.
 //!
-//! Members look once a second. Other hosts look when something changed or somebody asks. A host
-//! that has just found the cluster waits until the cluster may have formed, unless somebody asks:
-//! many hosts come at the same moment, and each look costs a handshake with every member.
+//! Hosts that are members probe the cluster once a second. Other hosts probe it after a change or
+//! on request. A host that has just found the cluster gives it time to form before the first probe,
+//! unless a request arrives. The reason is that many hosts start together, and each probe costs a
+//! handshake with every member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,29 +23,30 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::last_members;
 use crate::cluster::topology::status::{ClusterView, MemberView, Role};
 
-/// How often members are asked. They do not report when they stop.
+/// How often to probe the members, which do not report when they stop.
 const LOOK: Duration = Duration::from_secs(1);
-/// How often a host without a member asks while all is well. Members of an external etcd may be
-/// replaced one by one, without any event.
+/// How often a host that is not a member probes a healthy cluster. Members of an external etcd may
+/// be replaced one by one, without any event.
 const SELDOM: Duration = Duration::from_secs(60);
-/// A status of this age counts as new.
+/// A status up to this age counts as current.
 const MOMENT: Duration = Duration::from_millis(200);
-/// This many member lists in a row must lack this member. A single list may be old.
+/// Our member counts as removed once it is missing from this many member lists in a row. A single
+/// list may be outdated.
 const UNLISTED: u32 = 3;
 
-/// When the members are asked next.
+/// When the members are probed next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster::shell) enum NextLook {
-    /// They were never asked.
+    /// The members have never been probed.
     None,
     /// Within a second.
     Soon,
-    /// After a change in the store. They were asked at this moment.
+    /// After a change in the store. The value is the time of the last probe.
     Rests(Instant),
 }
 
 impl NextLook {
-    /// Whether asking now could change the status.
+    /// Whether a new probe could change the status.
     fn is_old(self) -> bool {
         match self {
             NextLook::None => true,
@@ -63,7 +65,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let mut known = agent.folder.remembered_endpoints();
     let mut met = Vec::new();
     if known.is_empty() {
-        // If all members stop before they were asked, the status still names them.
+        // List the members now, so that the status can name them even if they all stop before the
+        // first probe.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
         drop(timeout(FORMS, agent.signals.asked.notified()).await);
@@ -89,7 +92,7 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             }
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
-                // Repeated, since etcd may be starting at this moment.
+                // Notify after every probe, since the event is ignored while etcd is being spawned.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {
@@ -124,13 +127,13 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// The members, listed through the store's connection: another one would cost a handshake.
+/// Lists the members through the store's connection, since a new connection would cost a handshake.
 async fn meet(agent: &Context) -> Option<Vec<Member>> {
     let bound = timeout(PROBE, agent.endpoints.acquire()).await.ok()?;
     rpc::listed(bound.client()).await.map(|(_, members)| members)
 }
 
-/// Reports changes in the store after which the members should be asked again.
+/// Reports changes in the store after which the members should be probed again.
 pub(in crate::cluster::shell) async fn news(agent: Arc<Context>) {
     let mut sight = agent.signals.sight.subscribe();
     drop(sight.wait_for(|sight| *sight != NextLook::None).await);
@@ -148,8 +151,8 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
 }
 
 /// Whether our member was removed while its etcd waits for a leader. If all members have moved,
-/// none of them can tell our etcd. Enough voters must agree that at least one knows every change: a
-/// voter that lags behind returns an old list.
+/// none of them can tell our etcd. A voter that lags behind returns an old list, so a quorum of
+/// voters must agree. At least one voter of a quorum knows every change.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);
@@ -185,7 +188,7 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
     urls
 }
 
-/// Returns the current state of the cluster. If no member answers, it returns the last known one
+/// Returns the current state of the cluster. If no member answers, it returns the last known state
 /// with a note. `met` are the members that this host found first.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
@@ -221,7 +224,7 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     Some(view)
 }
 
-/// The list of members from the first one that answers for our cluster. Our own etcd comes first.
+/// The list of members from the first URL that answers for our cluster. Our own etcd comes first.
 async fn list(agent: &Context, lonely: bool) -> Option<Vec<Member>> {
     let expected = agent.folder.identity().cluster_id?;
     if let Some(members) = super::members(agent, expected).await {
