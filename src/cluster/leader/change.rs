@@ -1,6 +1,5 @@
-//! The record of one membership change, called a ticket: how it is opened, how an open one
-//! continues, and what its end writes. Only the list of members shows whether a change was made,
-//! since the answer to the request may be lost.
+//! Opens, continues and closes tickets. A ticket is the record of one membership change. Only the
+//! list of members shows whether a change was made, since the answer to the request may be lost.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::cluster::records::keys::{
 };
 use crate::cluster::topology::{Member, Topology, key_of};
 
-/// The pause after the first failure of a host, and the longest one, in seconds. The pause doubles
+/// The first and the longest pause of a host that failed to join, in seconds. The pause doubles
 /// with each failure.
 const QUARANTINE: (u64, u64) = (10, 600);
 /// The outcome of a change that was made.
@@ -78,12 +77,14 @@ pub fn next(
         return None;
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
-    // The look's own number is taken, and the next look has one that is larger by two at least: two
-    // writes of the promotion were made since.
+    // Tickets are numbered by the store's revision, and the promotion already uses this check's
+    // revision. The next number is free: the promotion writes twice, so the next check sees a
+    // revision that is at least two higher.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 
-/// Decides how an open ticket continues. `age` is the time since this controller first saw it.
+/// Decides how an open ticket continues. `age` is the time since this controller first saw the
+/// ticket.
 pub fn judge(
     seen: &Topology,
     ticket: &ChangeRecord,
@@ -137,8 +138,9 @@ pub fn order(
     }
 }
 
-/// Returns what the end of a ticket writes besides the ticket: the nomination of a new member, or a
-/// pause for a host that failed to join. If a host has shown that it can serve, its pause ends.
+/// Returns the additional records to write when a ticket is closed: the nomination of a new member,
+/// or a pause for a host that failed to join. If a host has shown that it can serve, its pause
+/// ends.
 pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRecord>) -> Closing {
     let failure = RemovalReason::FAILURES.into_iter().any(|lost| lost.why() == ticket.why);
     let quarantine = (ticket.kind == ChangeKind::Remove && failure).then(|| {
@@ -157,7 +159,7 @@ pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRec
     Closing { order, noted, quarantine, absolved, next: None }
 }
 
-/// The record about the key of a host that becomes a member.
+/// Returns the record with the public key of a host that becomes a member.
 fn noted(seen: &Topology, host: &str) -> Option<MemberRecord> {
     key_of(host, seen.agent(host)?)
 }

@@ -1,13 +1,13 @@
-//! Which hosts may vote. An operator excludes hosts with `quorate host`; without that, all hosts
-//! may vote.
+//! Which hosts may vote. An operator excludes hosts with `quorate host`; by default, all hosts may
+//! vote.
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::records::keys::SiteRecord;
 use crate::cluster::topology::records::{ByHost, Versioned};
 
-/// The label that decides: a host with `no` gets no vote. If any host has `yes`, only hosts with
-/// `yes` get a vote from then on.
+/// The label that controls which hosts may vote. A host with `no` gets no vote. If any host has
+/// `yes`, only hosts with `yes` get a vote from then on.
 pub const LABEL: &str = "quorate/vote";
 
 /// Why a host may not vote.
@@ -19,12 +19,12 @@ pub enum Excluded {
     ByLabel,
     /// Other hosts have the label `yes`, and this one does not.
     NotChosen,
-    /// Its agent has no certificate for members.
+    /// Its agent has no member certificate.
     Older,
 }
 
 impl Excluded {
-    /// For people.
+    /// Describes the reason for people.
     pub fn why(self) -> &'static str {
         match self {
             Excluded::Decommissioned => "was decommissioned",
@@ -76,6 +76,6 @@ mod tests {
         let yes = ByHost::from([said("h2", "yes", false), said("h3", "other", false)]);
         assert_eq!(may_not_join(&yes, "h2"), None);
         assert_eq!(may_not_join(&yes, "h3"), Some(Excluded::NotChosen));
-        assert_eq!(must_leave(&yes, "h3"), None, "who votes already stays");
+        assert_eq!(must_leave(&yes, "h3"), None, "existing voters stay");
     }
 }

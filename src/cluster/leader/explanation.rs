@@ -1,5 +1,6 @@
-//! The controller's explanation of what it saw and why it does nothing more. It is stored for the
-//! other hosts, since only the controller knows how long a voter has not answered.
+//! The controller's explanation of the cluster's state and of why it makes no further change. The
+//! explanation is stored for the other hosts, since only the controller knows how long a voter has
+//! not answered.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +18,11 @@ pub struct Explanation {
     pub v: u32,
     /// The host of the controller.
     pub by: String,
-    /// The raft term in which it leads.
+    /// The raft term in which the controller's etcd leads.
     pub term: u64,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub at: u64,
-    /// The situation that it saw.
+    /// The situation that the controller saw.
     pub seen: DecisionInput,
     /// Why hosts keep their present roles.
     pub held: Vec<WaitingHost>,
@@ -58,7 +59,7 @@ impl Explanation {
             .filter(|explanation| now.host == explanation.by && now.term == explanation.term)
     }
 
-    /// Creates the explanation of what `by` saw and decided.
+    /// Creates the explanation from the input and the decision of the controller `by`.
     pub fn new(by: &str, term: u64, at: u64, seen: &DecisionInput, decision: &Decision) -> Self {
         let mut seen = seen.clone();
         // The index changes with every write, and does not matter here.
@@ -66,14 +67,14 @@ impl Explanation {
         Explanation { v: keys::VERSION, by: by.into(), term, at, seen, held: held(decision) }
     }
 
-    /// Decides the same situation again with the rules of this version.
+    /// Repeats the decision on the stored input, with the rules of this version.
     pub fn again(self) -> Explanation {
         let held = held(&decide(&self.seen));
         Explanation { held, ..self }
     }
 
-    /// Whether no host is joining. A learner that is ready but has no vote keeps this role for now,
-    /// since there was nothing to do.
+    /// Whether no host is joining. A ready learner does not count as joining, since the controller
+    /// has decided not to promote it for now.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }
@@ -182,7 +183,7 @@ mod tests {
         let explanation = |seen: &DecisionInput| Explanation::new("h1", 2, 3, seen, &decide(seen));
         let mut seen = seen(0, true);
         assert!(explanation(&seen).rests() && explanation(&seen).knows("h1"));
-        assert!(!explanation(&seen).knows("h2"), "the founder was alone when it said so");
+        assert!(!explanation(&seen).knows("h2"), "the controller has not seen h2 yet");
         seen.spares = vec![SpareHost { host: "h2".into(), ..SpareHost::default() }];
         seen.learners = vec![Learner { id: 2, host: "h3".into(), ..Learner::default() }];
         assert!(explanation(&seen).knows("h2") && !explanation(&seen).rests());

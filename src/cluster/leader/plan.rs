@@ -1,5 +1,5 @@
-//! Predicts the changes that follow from the present state, if all hosts follow their orders and
-//! nothing fails.
+//! Predicts the changes that follow from the present state, if all hosts do their part and nothing
+//! fails.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,8 +8,7 @@ use super::explanation;
 use crate::cluster::quorum::Votes;
 use crate::ident::counted;
 
-/// The largest number of steps. No useful plan is longer, and the decisions never repeat in a
-/// circle.
+/// The largest number of steps. No useful plan is longer, and the decisions never form a cycle.
 const STEPS: usize = 64;
 
 /// A plan, with the numbers of voters before and after it.
@@ -32,7 +31,7 @@ pub fn plan(seen: &DecisionInput) -> Plan {
     follow(seen).0
 }
 
-/// Returns the same situation, but with a request of this member to leave.
+/// Returns a copy of `seen` in which this member has asked to leave.
 pub fn leaving(seen: &DecisionInput, id: u64) -> DecisionInput {
     let mut seen = seen.clone();
     seen.voters.iter_mut().filter(|one| one.id == id).for_each(|one| one.leaving = true);
@@ -41,7 +40,7 @@ pub fn leaving(seen: &DecisionInput, id: u64) -> DecisionInput {
     seen
 }
 
-/// Whether this voter would finally be removed if it asked to leave.
+/// Whether this voter would eventually be removed if it asked to leave.
 pub fn lets_go(seen: &DecisionInput, id: u64) -> bool {
     let (_, end) = follow(&leaving(seen, id));
     end.voters.iter().all(|one| one.id != id)
@@ -128,8 +127,8 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     Some(format!("{n} voters tolerate {failures}, the same as {odd}; {instead}"))
 }
 
-/// Returns a note if hosts are missing for an odd number of voters. Hosts that could vote already
-/// do not count as missing. The count is the same as for the target of the decisions.
+/// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. All
+/// hosts that vote or could vote count as available, as in the controller's decisions.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;
@@ -208,7 +207,7 @@ mod tests {
         let four = even(4, 3).unwrap();
         assert_eq!(four, "4 voters tolerate 1 failure, the same as 3; so only 3 will vote");
         assert!(even(2, 1).unwrap().ends_with("so only 1 will vote"));
-        // A cluster that shrinks to an even number keeps it.
+        // A cluster that shrinks to an even number of voters stays at that number.
         let stay = even(4, plan(&seen(5, 0, 4)).to).unwrap();
         assert!(stay.ends_with("3 would be as safe, and faster"), "{stay}");
         assert_eq!(even(0, 0), None);

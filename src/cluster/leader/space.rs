@@ -13,16 +13,17 @@ const WARN_PERCENT: u64 = 80;
 /// If the data of every member are below this percentage of the quota, a remaining alarm is
 /// outdated.
 const ROOM_PERCENT: u64 = 97;
-/// The smallest free space that is worth a pause of a member, in bytes.
+/// How many bytes a defragmentation must free to be worth pausing a member.
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
 /// If the store fills up again within this time, the next cleanup removes more. There is no third
-/// one: a person has to find out what fills the store.
+/// cleanup: a person has to find out what fills the store.
 const CURED: Duration = Duration::from_secs(600);
-/// The pause after a failed cleanup: during each one, the members do not answer for a moment.
+/// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so it
+/// must not be retried at once.
 const AGAIN: Duration = Duration::from_secs(5);
-/// How many revisions a cleanup keeps for watches, if there are twice as many.
+/// How many revisions a cleanup keeps for watches. It never keeps more than half of all revisions.
 const KEPT: i64 = 1_000;
 
 /// The space that a member uses.
@@ -96,7 +97,7 @@ pub enum Step {
 pub struct SpacePlan {
     /// The steps in their order. If one fails, the later ones are skipped.
     pub steps: Vec<Step>,
-    /// A warning, if it is a new one.
+    /// A warning, unless the same warning was already returned.
     pub warning: Option<String>,
 }
 
@@ -107,7 +108,8 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// The earlier values of `cured` and `drained`, and the time of the last failed step.
+    /// The values of `cured` and `drained` before the last cleanup, to restore if that cleanup
+    /// fails.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,
@@ -142,7 +144,8 @@ impl SpaceHistory {
         self.before = (self.cured, self.drained);
         let again = self.cured.is_some_and(|cured| now.saturating_sub(cured) < CURED);
         if again && sight.has_room() {
-            // Each member raises its own alarm. Some do so after others have been cleaned up.
+            // Each member raises its own alarm. Some alarms arrive after the cleanup, and only need
+            // to be cleared.
             let steps = sight.full.iter().map(|id| Step::Disarm(*id)).collect();
             return SpacePlan { steps, warning: None };
         }
@@ -151,7 +154,7 @@ impl SpaceHistory {
                 and delete unneeded data";
             return SpacePlan { steps: Vec::new(), warning: Some(warning.into()) };
         }
-        // The remaining history may be what fills the store.
+        // A repeated cleanup keeps no history, since the history itself may be filling the store.
         let kept = if again { 0 } else { KEPT.min(sight.revision / 2) };
         (self.cured, self.drained) = (Some(now), again);
         let mut steps = vec![Step::Compact(sight.revision - kept)];
@@ -173,8 +176,8 @@ impl SpaceHistory {
     }
 }
 
-/// Returns the note about space in the status of any host. The controller logs its warning only on
-/// its own host.
+/// Returns the note about space that every host shows in its status. The controller's warning
+/// appears only in the log of its own host.
 pub fn notice(quota: u64, members: &[Member]) -> Option<String> {
     let full = members.iter().filter_map(|one| one.status.as_ref()).any(|status| status.full);
     let usage: Vec<Usage> = members.iter().filter_map(Usage::of).collect();
@@ -187,7 +190,8 @@ pub fn notice(quota: u64, members: &[Member]) -> Option<String> {
 fn crowded(quota: u64, members: &[Usage]) -> Option<String> {
     let fullest = members.iter().map(|m| m.used).max()?;
     let crowded = fullest.saturating_mul(100) > quota.saturating_mul(WARN_PERCENT);
-    // The text has steps of ten percent, so that it does not change with each write.
+    // The usage is rounded down to tens of percent, so that the text does not change with each
+    // write.
     let tens = fullest.saturating_mul(10).checked_div(quota)?.min(10) * 10;
     let quota = quota >> 20;
     crowded.then(|| {
@@ -198,7 +202,7 @@ fn crowded(quota: u64, members: &[Usage]) -> Option<String> {
     })
 }
 
-/// Returns a member with much free space on its disk. The leader comes last.
+/// Returns a member whose database contains much unused space. The leader is chosen last.
 fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
     let wastes = |m: &Usage| {
         let free = m.bytes.saturating_sub(m.used);
@@ -208,7 +212,7 @@ fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
 }
 
 /// Returns the step that frees the space of this member. The member does not answer meanwhile, so
-/// another one must be able to fail.
+/// the cluster must tolerate the loss of a voter.
 fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
     if sight.tolerance < 1 {
         return None;
@@ -271,12 +275,12 @@ mod tests {
         );
         assert!(care.warning.is_some_and(|text| text.contains("rejects writes")));
         let harder = keeper.look(&full, seconds(1)).steps;
-        assert_eq!(harder[0], Step::Compact(50_000), "the history that was left goes, too");
+        assert_eq!(harder[0], Step::Compact(50_000), "the remaining history is removed");
         assert_eq!(harder.len(), 6);
         let again = keeper.look(&full, seconds(600));
         assert_eq!(again.steps, []);
         assert!(again.warning.is_some_and(|text| text.contains("full again")));
-        assert_eq!(keeper.look(&full, seconds(600)).warning, None, "it is said once");
+        assert_eq!(keeper.look(&full, seconds(600)).warning, None, "only one warning");
         assert_eq!(keeper.look(&full, seconds(601)).steps.len(), 6);
     }
 
@@ -305,16 +309,16 @@ mod tests {
         assert_eq!(first(&mut keeper, 0), kept);
         keeper.failed(seconds(2));
         let pause = keeper.look(&full, seconds(6));
-        assert_eq!(pause, SpacePlan::default(), "and nothing is said twice");
+        assert_eq!(pause, SpacePlan::default(), "the warning is not repeated");
         assert_eq!(
             first(&mut keeper, 7),
             kept,
-            "the history is kept: this is the first cure still"
+            "the history is kept: this is still the first cleanup"
         );
-        assert_eq!(first(&mut keeper, 8), Some(Step::Compact(50_000)), "now it is the second");
+        assert_eq!(first(&mut keeper, 8), Some(Step::Compact(50_000)), "the second cleanup");
         keeper.failed(seconds(9));
-        assert_eq!(first(&mut keeper, 14), Some(Step::Compact(50_000)), "which is owed, too");
-        assert_eq!(first(&mut keeper, 20), None, "a third one is none");
+        assert_eq!(first(&mut keeper, 14), Some(Step::Compact(50_000)), "retry of cleanup 2");
+        assert_eq!(first(&mut keeper, 20), None, "there is no third cleanup");
     }
 
     #[test]
@@ -352,7 +356,8 @@ mod tests {
     fn defragmentation_needs_tolerance_and_enough_free_space() {
         for (members, tolerance) in [
             ([usage(1, 300, 100), usage(2, 300, 100)], 0),
-            // The free space is small in bytes first, and then small in proportion.
+            // The unused space is too small: in bytes in the first case, and as a proportion in the
+            // second.
             ([usage(1, 128, 1), usage(2, 128, 1)], 1),
             ([usage(1, 1_000, 500), usage(2, 1_000, 600)], 1),
         ] {

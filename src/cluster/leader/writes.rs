@@ -43,7 +43,7 @@ impl LeaderClaim {
     }
 }
 
-/// Creates the first records of a new cluster. They cannot exist before.
+/// Creates the first records of a new cluster. The write succeeds only if they do not exist yet.
 pub fn found(cluster: &ClusterRecord, size: &SizeRecord) -> Txn {
     Txn {
         when: vec![Compare::Missing(keys::cluster())],
@@ -92,8 +92,8 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
 }
 
 /// Requests that a member leaves, on behalf of its own host or a person. `seen` is the revision of
-/// `host/H` with the instance in the request, or `None` if the host has no claim. This also removes
-/// the host's offer to serve, which the controller would otherwise accept again.
+/// `host/H` that the request's instance ID was read from, or `None` if the host has no claim. This
+/// also removes the host's offer to serve, which the controller would otherwise accept again.
 pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(PerHost::Host.of(host), seen)],
@@ -118,7 +118,8 @@ pub fn disk_lost(host: &str, wish: &LeaveRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Records a planned absence. The host itself compares its claim; a person needs none.
+/// Records a planned absence. A host that announces its own absence must still hold `claim`. A
+/// request from a person needs no claim.
 pub fn away(host: &str, note: &AwayRecord, claim: Option<NameClaim>) -> Txn {
     Txn {
         when: claim.into_iter().map(|claim| claim.holds(host)).collect(),
@@ -126,7 +127,7 @@ pub fn away(host: &str, note: &AwayRecord, claim: Option<NameClaim>) -> Txn {
     }
 }
 
-/// Writes an order to a host's agent. The order ends with the claim of this agent.
+/// Writes an order to a host's agent. The order expires with that agent's name claim.
 pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -135,7 +136,8 @@ pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
 }
 
 /// Claims the role of the controller, in place of the claim of revision `seen`. The agent on the
-/// leader's host may take it from any other. The earlier controller can then write nothing more.
+/// leader's host may take the role from any other agent. The earlier controller can then write
+/// nothing more.
 pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     Txn {
         when: vec![unchanged(keys::controller(), seen)],
@@ -143,7 +145,8 @@ pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> 
     }
 }
 
-/// Releases the claim to the role of the controller, so that the next one notices it at once.
+/// Releases the claim to the role of the controller, so that the next controller notices the
+/// release at once.
 pub fn release(fence: LeaderClaim) -> Txn {
     Txn { when: vec![fence.holds()], then: vec![Op::Delete { key: keys::controller() }] }
 }

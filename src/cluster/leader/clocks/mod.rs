@@ -1,5 +1,5 @@
-//! Measures how long members and records have been in their present state, and derives from it
-//! which members are dead, overdue or ready.
+//! Measures how long members and records have been in their present state, and derives from these
+//! times which members are dead, overdue or ready.
 //!
 //! The times come from the monotonic clock of this host. Clocks of other hosts are never compared,
 //! so a new controller starts to measure from zero.
@@ -24,18 +24,18 @@ const MISSES: u32 = 3;
 const READY: Duration = Duration::from_secs(30);
 /// How long a learner that answers may go without any progress of its log.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// How long a learner must be ready before it gets a vote, if not all voters are healthy. A new
-/// controller does not wait for this shortly after its start, or each failover would cost a pause.
+/// How long a learner must be ready before it gets a vote, if not all voters are healthy. A
+/// controller that has just started skips this wait, which would otherwise delay each failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long to keep a voter that no agent added: the person who added it may still start it.
 const STRANGER: Duration = Duration::from_secs(60);
 
-/// The settings of this host for decisions.
+/// This host's settings for membership decisions.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// How long to wait for an unreachable voter.
     pub dead_after: Duration,
-    /// The desired size, until the store has one.
+    /// The desired size to use while the store contains none.
     pub ideal: u16,
     /// etcd itself checks membership changes too.
     pub strict: bool,
@@ -52,7 +52,7 @@ pub struct Clocks {
     ready: HashMap<u64, Duration>,
     /// Since when each learner has neither been ready nor answered.
     silent: HashMap<u64, Duration>,
-    /// The end of each learner's data, and since when it has not changed.
+    /// The log position of each learner, and when the position last changed.
     progress: HashMap<u64, (u64, Duration)>,
     unknown: HashMap<u64, Duration>,
     /// When each record was first seen, by its revision.
@@ -117,7 +117,8 @@ impl Clocks {
 
     fn voter(&mut self, seen: &Topology, member: &Member, now: Duration) -> Voter {
         let host = seen.host_of(member.id);
-        // After one missed answer, changes wait. A voter counts as dead only after several.
+        // One missed answer is enough to mark a voter as down. The voter counts as dead only after
+        // several missed answers.
         let up = seen.is_fit(member);
         let entry = self.misses.entry(member.id).or_insert((0, now));
         *entry = if up { (0, now) } else { (entry.0.saturating_add(1), entry.1) };
@@ -144,7 +145,7 @@ impl Clocks {
         }
     }
 
-    /// Returns when a voter counts as dead that has not answered since `since`.
+    /// Returns the time at which a voter counts as dead, if it has not answered since `since`.
     fn dies_at(&mut self, seen: &Topology, host: &str, since: Duration, now: Duration) -> Duration {
         if seen.agent(host).is_some() {
             return since + self.settings.dead_after * WITH_AGENT;
@@ -238,7 +239,8 @@ impl Clocks {
         }
     }
 
-    /// Removes the times of former members and records, and starts those of new ones.
+    /// Drops the timers of members and records that no longer exist, and starts timers for new
+    /// ones.
     fn keep_to(&mut self, seen: &Topology, now: Duration) {
         let listed = |id: &u64| seen.members.iter().any(|m| m.id == *id);
         self.misses.retain(|id, _| listed(id));
@@ -259,27 +261,30 @@ impl Clocks {
     }
 }
 
-/// Whether members require a certificate for members that this host's agent does not support.
+/// Whether the cluster requires member certificates, and the agent of `host` is too old to support
+/// them.
 fn is_older(seen: &Topology, host: &str) -> bool {
     let asks = seen.records.hosts.values().any(|one| one.record.members_only);
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host's agent now has another instance: the state directory of this member is lost.
+/// Whether the host's agent now has another instance ID, which means that the state directory of
+/// this member is lost.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));
     !member.name.is_empty() && seen.agent(host).is_some_and(|agent| other(&agent.instance))
 }
 
-/// Returns a reason if a member has a peer URL of this spare.
+/// Returns a reason if a member already uses a peer URL of this spare.
 fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let same = |m: &&Member| m.peer.iter().any(|url| offer.peer.contains(url));
     let member = seen.members.iter().find(same)?;
     Some(UnusableReason::Address { host: seen.host_of(member.id) })
 }
 
-/// Returns a reason if the spare's etcd cannot join the voters. An unknown version may try.
+/// Returns a reason if the spare's etcd cannot join the voters. A spare with an unknown version may
+/// try to join.
 fn version(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let has = Version::parse(&offer.etcd)?;
     let oldest = seen.members.iter().filter_map(|m| m.status.as_ref()?.version).min()?;

@@ -39,7 +39,7 @@ pub(in crate::cluster) fn learner(id: u64, host: &str) -> Member {
     Member { learner: true, ..voter(id, host) }
 }
 
-/// The same member, which answers.
+/// Returns `member` with the status of a member that answers.
 fn up(member: Member) -> Member {
     Member { status: Some(answer(member.id)), ..member }
 }
@@ -122,7 +122,7 @@ pub(in crate::cluster) fn look() -> Topology {
     }
 }
 
-/// The same with two more voters. The last one does not answer.
+/// A cluster of three voters. The last voter does not answer.
 fn look_at_silence(agent_alive: bool) -> Topology {
     let mut seen = look();
     seen.members.extend([up(voter(2, "h2")), voter(3, "h3")]);
@@ -140,7 +140,7 @@ fn death(seen: &Topology) -> Option<u64> {
 #[test]
 fn voter_is_dead_after_it_and_its_agent_were_gone_long_enough() {
     assert_eq!(death(&look_at_silence(false)), Some(60));
-    // Its agent runs and restarts it.
+    // The voter's agent runs and can restart etcd, so the controller waits longer.
     assert_eq!(death(&look_at_silence(true)), Some(600));
     // The agent does not run, but etcd answers, so the voter is up.
     let mut seen = look_at_silence(false);
@@ -269,7 +269,7 @@ fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     assert_eq!(stable(&seen, 100, 200), Some(100));
     seen.members.push(voter(3, "h3"));
     assert_eq!(stable(&seen, 100, 200), Some(110));
-    // A new controller does not wait for it.
+    // A new controller does not wait for the learner to become stable.
     assert!(clocks().observe(&seen, seconds(100)).learners[0].stable);
 }
 
@@ -314,7 +314,8 @@ fn spare_is_unusable_until_its_record_permits_it() {
         }),
         Some(40)
     );
-    // An etcd older than those of the voters, an address in use, and an agent that does not run.
+    // Three unusable spares: one has an older etcd than the voters, one has an address that is in
+    // use, and one has no running agent.
     assert_eq!(until(&|of| offer(of, &|it| it.etcd = "3.4.23".into())), None);
     assert_eq!(until(&|of| offer(of, &|it| it.peer = voter(1, "h1").peer)), None);
     assert_eq!(until(&|of| drop(of.hosts.remove("h2"))), None);

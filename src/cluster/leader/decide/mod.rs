@@ -1,5 +1,6 @@
-//! Decides the next change of membership: one at a time, a learner before a voter, and never
-//! without a quorum afterwards. [`super::clocks`] provides the input.
+//! Decides the next change of membership. Changes happen one at a time, and each must leave a
+//! quorum. A host becomes a learner before it becomes a voter. [`super::clocks`] provides the
+//! input.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,15 +29,16 @@ pub struct Voter {
     /// It answers with the right ids, a leader and the current term.
     pub up: bool,
     /// It has been unreachable for longer than `dead-after`, and its agent has lost its name claim.
-    /// Implies not up.
+    /// A dead voter is never `up`.
     pub dead: bool,
     /// It has asked to leave.
     pub leaving: bool,
-    /// A person added it: for a minute, it has not started, or no agent of ours has created it.
+    /// A person added the voter: for a minute, it has had neither a nomination nor a name that an
+    /// agent gave it.
     pub stranger: bool,
     /// Orders the voters by when they joined; 0 for the first one.
     pub joined: i64,
-    /// The end of its raft log, to choose the next leader.
+    /// Its last raft log index, used to choose the next leader.
     pub index: u64,
 }
 
@@ -51,9 +53,10 @@ pub struct Learner {
     pub host: String,
     /// The zone of its host, if it has one. Hosts in one zone can fail together.
     pub zone: Option<String>,
-    /// It answers, with the right ids, close to the leader's log.
+    /// It answers with the right ids, and its log is close to the leader's.
     pub ready: bool,
-    /// Ready for long enough: at once while the cluster forms, else for 10 s.
+    /// It has been ready for long enough to get a vote: for 10 s, unless all voters are healthy or
+    /// the controller has just started.
     pub stable: bool,
     /// Why it cannot become a voter, if it cannot.
     pub lost: Option<RemovalReason>,
@@ -75,7 +78,7 @@ pub enum RemovalReason {
 }
 
 impl RemovalReason {
-    /// For people.
+    /// Describes the reason for people.
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
@@ -101,7 +104,7 @@ pub struct SpareHost {
     pub zone: Option<String>,
     /// How many times in a row it failed to join.
     pub fails: u32,
-    /// When it first offered to serve, in seconds since 1970. The oldest offer goes first.
+    /// When it first offered to serve, in seconds since 1970. The oldest offer is accepted first.
     pub since: u64,
     /// Why it cannot become a member, if it cannot.
     pub barred: Option<UnusableReason>,
@@ -143,7 +146,7 @@ pub enum UnusableReason {
 pub struct DecisionInput {
     /// The desired size.
     pub desired: u16,
-    /// The smallest number of voters that a decision may leave; at least 1.
+    /// The minimum number of voters that must remain after a change; at least 1.
     pub floor: u16,
     /// An even number of voters is allowed as well.
     pub allow_even: bool,
@@ -179,7 +182,7 @@ pub enum Action {
     Remove {
         /// Its id.
         id: u64,
-        /// Why, for people.
+        /// The reason, as text for people.
         why: &'static str,
     },
     /// Move the leadership to another voter.
@@ -234,8 +237,8 @@ impl DecisionInput {
         staying + learners + self.usable().count()
     }
 
-    /// The number of voters to aim for: the largest odd number that is desired and for which there
-    /// are enough hosts. Even numbers count only if they are allowed.
+    /// The number of voters to aim for: the largest odd number that exceeds neither the desired
+    /// size nor the number of available hosts. Even numbers count only if they are allowed.
     pub fn target(&self) -> usize {
         let most = self.candidates().min(usize::from(self.desired));
         let odd = most % 2 == 1 || most == 0 || self.allow_even;
@@ -247,7 +250,7 @@ impl DecisionInput {
         self.voters.len() > usize::from(self.desired.max(1))
     }
 
-    /// The smallest number of voters that a decision may leave.
+    /// The minimum number of voters that must remain after a change.
     pub fn least(&self) -> usize {
         usize::from(self.floor.max(1))
     }

@@ -31,11 +31,11 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     held
 }
 
-/// How many hosts a line names. It only counts the others.
+/// How many hosts a line names. Further hosts appear only as a count.
 const NAMED: usize = 3;
 
-/// Returns one line for each reason, in the order of their first hosts. Among many hosts, most wait
-/// for the same reason.
+/// Returns one line for each reason, in the order in which the reasons first occur. In a large
+/// cluster, most hosts wait for the same reason.
 pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();
@@ -58,7 +58,7 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     groups.into_iter().map(line).collect()
 }
 
-/// Returns the reason if no host can change at all.
+/// Returns the reason if no membership change is possible at all.
 fn nothing_goes(seen: &DecisionInput) -> Option<String> {
     if !seen.has_quorum() {
         let voters = counted(seen.voters.len(), "voter");
@@ -95,7 +95,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
     }
 }
 
-/// Explains why a host would make the number of voters even.
+/// Explains that a host stays a spare because it would make the number of voters even.
 fn odd_one(n: usize, desired: usize) -> String {
     let gain = match desired > n + 1 {
         true => format!("; with one more host, {} can vote", n + 2),

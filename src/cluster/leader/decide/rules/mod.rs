@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::{Action, DecisionInput, Learner, Voter};
 use crate::cluster::quorum::Votes;
 
-/// Returns the change of the first rule that selects one.
+/// Tries the rules in order, and returns the first change that a rule selects.
 pub(super) fn next(seen: &DecisionInput) -> Option<Action> {
     if seen.ticket.is_some() || seen.leader == 0 || !seen.has_quorum() {
         return None;
@@ -26,15 +26,16 @@ fn stranger(seen: &DecisionInput) -> Option<Action> {
     take_out(seen, foreign, "it was not added by quorate")
 }
 
-/// Rule 2: remove voters that have asked to leave. If that keeps the size, a ready learner gets a
-/// vote first.
+/// Rule 2: remove voters that have asked to leave. If the removal would leave fewer voters than the
+/// target, a ready learner gets a vote first.
 fn leaving(seen: &DecisionInput) -> Option<Action> {
     let mut leavers: Vec<&Voter> = seen.voters.iter().filter(|v| v.leaving).collect();
     if leavers.is_empty() {
         return None;
     }
-    // Voters that are down go first: they add nothing, and may be what prevents other removals. The
-    // leader goes last, so that the leadership moves only once and not to another leaving host.
+    // Voters that are down are removed first: they do not help the quorum, and may block other
+    // removals. The leader is removed last, so that the leadership moves only once and not to
+    // another leaving host.
     leavers.sort_by_key(|v| (v.up, v.id == seen.leader, v.id));
     if seen.voters.len() <= seen.target()
         && let Some(promote) = promote_if_possible(seen)
@@ -48,8 +49,8 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 }
 
 /// Rule 3: replace a dead voter. Without a replacement, remove it only if that makes the cluster
-/// safer. The dead voter goes before the new one gets a vote, so that the number of voters never
-/// grows.
+/// safer. The dead voter is removed before the new one gets a vote, so that the number of voters
+/// never grows.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -60,8 +61,8 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
             return Some(Action::Remove { id: voter.id, why: "dead, and a new member is ready" });
         }
         let after = votes.promoted().tolerance();
-        // At the smallest allowed size, the dead voter cannot go first. One more voter for a while
-        // does no harm then.
+        // At the smallest allowed size, the dead voter cannot be removed first. One more voter for
+        // a while does no harm then.
         let at_floor = votes.voters <= seen.least() && after >= tolerance;
         return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
     }
@@ -102,8 +103,8 @@ pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
 }
 
 /// Rule 5: add voters if more are desired and there are hosts for them. A host first becomes a
-/// learner, then a voter. The target is odd unless even sizes are allowed. So an even size is only
-/// a step on the way, with a further host available.
+/// learner, then a voter. The target is odd unless even sizes are allowed. So the cluster grows to
+/// an even size only temporarily, and only if a further host is available.
 fn grow(seen: &DecisionInput) -> Option<Action> {
     if seen.voters.len() >= seen.target() {
         return None;
@@ -124,7 +125,7 @@ fn standby(seen: &DecisionInput) -> Option<Action> {
     (n == 1 && seen.learners.is_empty()).then(|| add(seen)).flatten()
 }
 
-/// Removes a voter. If it leads, this first moves the leadership.
+/// Removes a voter. If the voter is the leader, the leadership is moved first.
 fn take_out(seen: &DecisionInput, voter: &Voter, why: &'static str) -> Option<Action> {
     if voter.id != seen.leader {
         return Some(Action::Remove { id: voter.id, why });
@@ -136,7 +137,7 @@ fn take_out(seen: &DecisionInput, voter: &Voter, why: &'static str) -> Option<Ac
         .map(|to| Action::MoveLeader { to: to.id })
 }
 
-/// Rule 1 has already removed all lost learners.
+/// Returns a ready learner. Rule 1 has already removed all learners that cannot become voters.
 fn ready_learner(seen: &DecisionInput) -> Option<&Learner> {
     seen.learners.iter().find(|l| l.ready)
 }
@@ -146,11 +147,11 @@ fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
     seen.can_promote().then_some(Action::Promote { id: learner.id })
 }
 
-/// Adds a spare: from the zone with the fewest members, then with the fewest failures, then the one
-/// that has waited longest.
+/// Adds a spare from the zone with the fewest members. Ties are broken by the fewest failures, then
+/// by the longest wait.
 fn add(seen: &DecisionInput) -> Option<Action> {
     if seen.strict && seen.up() < seen.voters.len() {
-        // etcd's own check would reject this.
+        // etcd's own check would reject the new member.
         return None;
     }
     seen.usable()

@@ -1,4 +1,4 @@
-//! Tests the decisions on a model: every small cluster, in which every decision is carried out.
+//! Tests the decisions on a model: builds every small cluster and carries out every decision.
 //!
 //! After each change these invariants hold:
 //!
@@ -6,8 +6,8 @@
 //! - I2: there is at most one learner, unless there were more before.
 //! - I3: only one change is under way.
 //! - I4: there is at least one voter.
-//! - I5: only a voter that is dead, leaving, unknown or too many is removed.
-//! - I6: the failure tolerance does not fall, unless a voter leaves that answers.
+//! - I5: only a voter that is dead, leaving, unknown or surplus is removed.
+//! - I6: the failure tolerance does not fall, unless a reachable voter leaves.
 //! - I7: the leader is not removed.
 //! - I8: the changes come to an end, with the right number of voters.
 //!
@@ -59,7 +59,7 @@ const KINDS: [Host; 15] = [
     learner(true, true, true),
     learner(false, false, true),
 ];
-/// The first index of the kinds that are learners.
+/// The index of the first host state that is a learner.
 const LEARNERS: usize = 10;
 
 /// The settings of the cluster.
@@ -171,7 +171,8 @@ impl Model {
         }
     }
 
-    /// Follows the decisions until there are none, and checks each one. Returns their number.
+    /// Carries out and checks decisions until nothing is left to do. Returns the number of
+    /// decisions.
     pub(super) fn run(mut self) -> usize {
         let most = if self.hosts.len() <= 6 { 12 } else { 3 * self.hosts.len() };
         let mut count = 0;
@@ -200,7 +201,7 @@ impl Model {
     }
 
     /// I8: checks the final state. The size is right, unless a voter that may return prevents that.
-    /// No dead or leaving voter remains that could be replaced.
+    /// Dead or leaving voters remain only if they cannot be replaced.
     fn check_rest(&self, seen: &DecisionInput) {
         if !seen.has_quorum() {
             return;
@@ -211,14 +212,14 @@ impl Model {
         let stuck = seen.strict && seen.up() < n;
         let replaceable = helper && !stuck;
         let bad = |v: &&Voter| v.dead || v.leaving;
-        assert!(!replaceable || !seen.voters.iter().any(|v| bad(&v)), "I8: left alone: {self:?}");
+        assert!(!replaceable || !seen.voters.iter().any(|v| bad(&v)), "I8: unreplaced: {self:?}");
         let may_go = |v: &&Voter| (v.stranger || v.leaving) && seen.can_remove(v);
-        assert_eq!(seen.voters.iter().find(may_go), None, "I8: may go and stays: {self:?}");
+        assert_eq!(seen.voters.iter().find(may_go), None, "I8: not removed: {self:?}");
         if seen.voters.iter().all(|v| v.up && !v.leaving && !v.stranger) {
             assert!(n >= seen.target().max(1), "I8: too few: {self:?}");
             assert!(n <= usize::from(seen.desired).max(seen.least()), "I8: too many: {self:?}");
             let spares = n >= usize::from(seen.desired) && !seen.learners.is_empty();
-            assert!(!spares, "I8: a learner of no use: {self:?}");
+            assert!(!spares, "I8: an unneeded learner: {self:?}");
         }
     }
 }
@@ -243,7 +244,7 @@ pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
             assert!(learner.stable || unwell, "stabilization: {seen:?}");
             let further = seen.usable().next().is_some();
             let passed = n.is_multiple_of(2) || further || seen.allow_even;
-            assert!(passed || unwell || seen.up() < n, "an even size for nothing: {seen:?}");
+            assert!(passed || unwell || seen.up() < n, "an unnecessary even size: {seen:?}");
         }
         Action::AddLearner { host } => {
             let spare = seen.spares.iter().find(|s| s.host == *host).expect("a spare");
@@ -275,11 +276,12 @@ fn check_gain(seen: &DecisionInput, id: u64) {
     if !voter.leaving && !voter.stranger && !less && !helper {
         let (n, dead) = (seen.voters.len(), seen.voters.iter().filter(|v| v.dead).count());
         let gain = seen.up() as isize - quorum(n - dead) as isize > slack(seen);
-        assert!(gain, "nothing is won: {seen:?} removes {id}");
+        assert!(gain, "no gain in safety: {seen:?} removes {id}");
     }
 }
 
-/// A surplus voter is not the only one of its zone if another one could be removed instead.
+/// Checks that shrinking does not remove the only voter of a zone while another voter could be
+/// removed instead.
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;
@@ -319,8 +321,8 @@ pub(super) fn leaders(hosts: &[Host]) -> Vec<usize> {
     (0..hosts.len()).filter(|n| up(&hosts[*n])).collect()
 }
 
-/// Visits all clusters. The hosts are in ascending order, so that no cluster comes twice. There is
-/// at most one learner, as I2 demands.
+/// Visits all clusters. The hosts are in ascending order, so that no cluster is visited twice.
+/// There is at most one learner, as I2 demands.
 fn each_cluster(
     size: usize,
     zones: u8,
@@ -471,7 +473,7 @@ fn common_clusters_get_the_designed_action() {
     // One dead voter of three stays if there is no spare: its removal would gain nothing, and it
     // may return.
     assert_eq!(first(&[up(), up(), dead], wants(3)), None);
-    // Two dead voters of five are removed, and so is one of four.
+    // Dead voters are removed if two of five are dead, or one of four.
     removes(first(&[up(), up(), up(), dead, dead], wants(5)), 4);
     removes(first(&[up(), up(), up(), dead], wants(5)), 4);
     // With two hosts, the second one stays a learner, unless even sizes are allowed.
@@ -500,7 +502,8 @@ fn voters_are_spread_over_zones_when_they_come_and_go() {
     growing.zones = vec![1, 1, 2];
     assert_eq!(next(&growing.observe()), Some(Action::AddLearner { host: "2".into() }));
     let mut shrinking = model(&[up(), up(), up(), up()], Policy { desired: 3, ..PLAIN });
-    // The newest voter is alone in its zone. The two voters of the first zone lead or are older.
+    // The newest voter is alone in its zone, so it stays. Of the two voters in the first zone, the
+    // follower is removed.
     shrinking.zones = vec![1, 1, 2, 3];
     assert!(matches!(next(&shrinking.observe()), Some(Action::Remove { id: 2, .. })));
 }

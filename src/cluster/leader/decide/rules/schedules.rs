@@ -2,7 +2,7 @@
 //! are added by a person. Changes are opened, get stuck, are cancelled, or turn out to have been
 //! made.
 //!
-//! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the one that a failure
+//! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history that a failure
 //! names.
 
 use super::super::Action;
@@ -57,7 +57,7 @@ fn begin(dice: &mut Dice) -> Model {
     begun
 }
 
-/// Changes a host in a way that no decision has asked for.
+/// Applies a random outside event to a host, such as a failure.
 fn misfortune(model: &mut Model, dice: &mut Dice) {
     if dice.below(12) == 0 {
         model.policy.desired = 1 + dice.below(7) as u16;
@@ -87,7 +87,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
     };
 }
 
-/// Elects a voter that answers. Without one there is no leader, as the observation then shows.
+/// Elects a voter that answers. If no voter answers, the observation shows no leader.
 fn elect(model: &mut Model, dice: &mut Dice) {
     let able = leaders(&model.hosts);
     if !able.contains(&model.leader) && !able.is_empty() {
@@ -201,11 +201,11 @@ fn change_that_became_unsafe_is_not_made() {
     let safe =
         |hosts: &[Host], kind, member| model(hosts, PLAIN).observe().still_safe(kind, member);
     assert!(safe(&[up, up, dead], ChangeKind::Remove, 3));
-    assert!(!safe(&[up, up, down], ChangeKind::Remove, 3), "it is back, or almost");
-    assert!(!safe(&[up, up, dead], ChangeKind::Remove, 2), "it did not ask");
+    assert!(!safe(&[up, up, down], ChangeKind::Remove, 3), "the voter is not dead");
+    assert!(!safe(&[up, up, dead], ChangeKind::Remove, 2), "the voter is not leaving");
     let going = Host::Voter(Health::Up, true);
     assert!(safe(&[up, going, up], ChangeKind::Remove, 2));
-    assert!(!safe(&[up, going, dead], ChangeKind::Remove, 2), "another one fell");
+    assert!(!safe(&[up, going, dead], ChangeKind::Remove, 2), "another voter died");
     assert!(!safe(&[going, up, up], ChangeKind::Remove, 1), "it leads");
     let ready = Host::Learner { ready: true, stable: true, lost: false };
     let unready = Host::Learner { ready: false, stable: false, lost: false };
