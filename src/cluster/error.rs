@@ -19,7 +19,7 @@ pub enum StartError {
     FolderInUse {
         /// The state directory.
         folder: PathBuf,
-        /// Host, pid and start time of its holder.
+        /// Host, pid and start time of the agent that uses the directory.
         holder: String,
     },
     /// The state directory belongs to another host.
@@ -36,7 +36,7 @@ pub enum StartError {
         /// The host of this agent.
         host: String,
     },
-    /// The machine has another name than before.
+    /// The machine's name has changed since the last start.
     #[error(
         "the name of this machine changed from {before} to {host}, but its state directory {} \
          belongs to {before}; continue with --hostname {before}, or start as a new host with \
@@ -46,12 +46,12 @@ pub enum StartError {
     Renamed {
         /// The state directory.
         folder: PathBuf,
-        /// The name then.
+        /// The previous name.
         before: String,
-        /// The name now.
+        /// The current name.
         host: String,
     },
-    /// The state directory belongs to a cluster, but the agent was started as a standalone one.
+    /// The state directory belongs to a cluster, but the agent was started in standalone mode.
     #[error(
         "state directory {} belongs to a cluster, but this agent was started without cluster \
         options; start it with the options of its last start ({options}), or run `quorate state \
@@ -64,7 +64,7 @@ pub enum StartError {
         /// The options.
         options: String,
     },
-    /// The directory contains other files than an agent's state.
+    /// The directory contains files that are not part of an agent's state.
     #[error(
         "{} cannot be a state directory: {why}; name an empty directory with --prefix",
         folder.display()
@@ -108,7 +108,7 @@ pub enum StartError {
         /// The state of the data, for instance `are gone`.
         found: &'static str,
     },
-    /// The state directory is a copy of one that is in use.
+    /// The state directory is a copy of a directory that another agent uses.
     #[error(
         "state directory {} is a copy of the one that {host} uses{at} (a cloned machine?); run \
          `quorate state reset --new-identity`, then give this agent its own --hostname",
@@ -147,7 +147,7 @@ pub enum StartError {
         /// How to stop the process, if it is a known one; otherwise empty.
         advice: &'static str,
     },
-    /// The address is not one of this host.
+    /// The address does not belong to this host.
     #[error(
         "cannot listen on {address} port {port}: {why}; set an address of this host with `{flag}`"
     )]
@@ -171,9 +171,9 @@ pub enum StartError {
         url: String,
         /// The flag to change.
         flag: &'static str,
-        /// The scheme to use with it.
+        /// The scheme to suggest for the flag.
         scheme: &'static str,
-        /// The port to use with it.
+        /// The port to suggest for the flag.
         port: u16,
     },
     /// Anybody on the network could read the metrics.
@@ -207,7 +207,7 @@ pub enum StartError {
         /// The URL to use instead.
         client: String,
     },
-    /// All seeds lead back to this host, through names that are not its own.
+    /// All seeds resolve to this host, although they name other hosts.
     #[error(
         "seed {seed} is this host: /etc/hosts maps {name} to 127.0.1.1 (a cloned machine?), but \
          this host is {host}; correct /etc/hosts, or use the IP address of the seed"
@@ -228,9 +228,9 @@ pub enum StartError {
     ForeignCluster {
         /// The seed.
         seed: String,
-        /// Its cluster.
+        /// The seed's cluster.
         theirs: String,
-        /// Ours.
+        /// This host's cluster.
         ours: String,
     },
     /// etcd cannot listen on a name that does not resolve.
@@ -270,7 +270,7 @@ pub enum StartError {
     NoFolder {
         /// The state directory.
         folder: PathBuf,
-        /// Why not.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -281,7 +281,7 @@ pub enum StartError {
         what: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The system's error.
         #[source]
         source: io::Error,
     },

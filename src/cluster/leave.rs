@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-/// The time limit for finding out whether the other members can remove this one, and who they are.
+/// The time limit for finding out whether the other members can remove this member, and for listing
+/// them.
 const LOOK: Duration = Duration::from_secs(3);
 /// The time limit for recording a planned absence, and for releasing the name claim.
 const NOTE: Duration = Duration::from_secs(1);
@@ -21,7 +22,7 @@ const SUCCESSION: Duration = Duration::from_secs(45);
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
 /// How long the child may take to end by itself once it is removed.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How long the child may take to end after TERM, and after TERM when in a hurry.
+/// How long the child may take to end after TERM. `TERM_HURRY` applies in `Mode::Hurry`.
 const TERM: Duration = Duration::from_secs(5);
 const TERM_HURRY: Duration = Duration::from_secs(1);
 
@@ -60,11 +61,13 @@ pub enum Command {
     Note,
     /// Move the leadership to another voter that answers, if this member leads.
     HandOver,
-    /// Remove our member through another one, if those that remain have a quorum of their own.
+    /// Remove our member through another member, if the remaining voters have a quorum of their
+    /// own.
     RemoveSelf,
     /// Archive the data and forget the membership.
     Archive,
-    /// End the controller and the task that keeps the claim, which would claim the name again.
+    /// End the controller and the task that keeps the name claim. That task would otherwise claim
+    /// the name again.
     Cease,
     /// Release the name claim.
     Revoke,
@@ -85,7 +88,7 @@ pub enum LeaveReport {
     Stays,
     /// It is the only voter, and leaves as soon as another host has a vote.
     HandsOn,
-    /// The other members did not remove it. The next start completes that.
+    /// The other members did not remove this member. The next start completes the removal.
     Unfinished,
     /// The member has left.
     Left,
@@ -327,8 +330,8 @@ mod tests {
         Command::Exit,
     ];
 
-    /// Returns the commands, and the seconds that passed. Every event comes at once, but for
-    /// [`Event::Time`] the clock moves to the end of the step.
+    /// Returns the commands, and the seconds that passed. Events take no time, except that
+    /// [`Event::Time`] moves the clock to the end of the step.
     fn way(mode: Mode, standing: RoleAtLeave, events: &[Event]) -> (Vec<Command>, u64) {
         let mut now = Duration::ZERO;
         let (mut ladder, mut said) = Leave::begin(mode, standing, now);
@@ -351,7 +354,7 @@ mod tests {
         let (said, seconds) = way(Mode::Stay, VOTER, &[Time, Time, Time, Time, Time, ENDED]);
         assert_eq!(said, [Cease, Note, HandOver, Revoke, Term, Kill, Exit]);
         assert_eq!(seconds, 10);
-        // Without a member, only the name claim is left.
+        // Without a member, only the name claim has to be released.
         assert_eq!(way(Mode::Stay, RoleAtLeave::default(), &[Done, Done]).0, [Cease, Revoke, Exit]);
     }
 
@@ -361,10 +364,10 @@ mod tests {
         use Event::{Done, Failed, Time};
         let left = [Archive, Tell(LeaveReport::Left), Cease, Revoke, Exit];
         for (what, events, between, seconds) in [
-            ("the others do it", vec![Done, REMOVED], vec![], 0),
-            ("they do it before the wish is answered", vec![REMOVED], vec![], 0),
-            ("they do not", vec![Done, Time, Done, ENDED], vec![RemoveSelf], 10),
-            ("the wish is not heard", vec![Failed, Done, ENDED], vec![RemoveSelf], 0),
+            ("the controller removes the member", vec![Done, REMOVED], vec![], 0),
+            ("removed before the request is answered", vec![REMOVED], vec![], 0),
+            ("the removal times out", vec![Done, Time, Done, ENDED], vec![RemoveSelf], 10),
+            ("the request fails", vec![Failed, Done, ENDED], vec![RemoveSelf], 0),
             (
                 "etcd does not notice",
                 vec![Done, Time, Done, Time, ENDED],
@@ -404,15 +407,15 @@ mod tests {
             ("alone", vec![Seen { alone: true, quorum: true }], vec![stays]),
             ("too few answer", vec![Seen { alone: false, quorum: false }], vec![stays]),
             ("its etcd does not answer", vec![Failed], vec![]),
-            ("nor in time", vec![Time], vec![]),
+            ("its etcd times out", vec![Time], vec![]),
             ("the disk is full", vec![SEEN, Failed], vec![Prepare]),
             (
-                "nobody takes it out",
+                "the member is not removed",
                 vec![SEEN, Done, Done, Time, Failed],
                 vec![Prepare, Ask, RemoveSelf, unfinished],
             ),
             (
-                "nobody hears it",
+                "the request is not received",
                 vec![SEEN, Done, Failed, Failed],
                 vec![Prepare, Ask, RemoveSelf, unfinished],
             ),
@@ -447,7 +450,7 @@ mod tests {
         let softer = [Wish(Mode::Now), Wish(Mode::Stay), ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &softer).0, [Look, Cease, Kill, Exit]);
         assert_eq!(way(Mode::Stay, VOTER, &[Done, Wish(Mode::Leave)]).0, [Cease, Note]);
-        // A stronger request also ends the wait for the child's own end.
+        // A stronger request also ends the wait for the child to exit by itself.
         let (said, seconds) =
             way(Mode::Stay, VOTER, &[Done, Done, Done, Done, Wish(Mode::Hurry), Time]);
         assert_eq!((said.last(), seconds), (Some(&Kill), 1));

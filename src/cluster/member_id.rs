@@ -1,12 +1,12 @@
 //! Ids of members and clusters as text, in the form that etcd's tools show.
 
-/// A member or cluster id as people see it in etcd's tools: hex digits, which JSON numbers could
-/// not hold exactly.
+/// Formats a member or cluster id as hex digits, as etcd's tools do. A JSON number could not hold
+/// the id exactly.
 pub fn show_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
-/// Reads what [`show_id`] wrote.
+/// Parses an id in the format of [`show_id`].
 pub fn parse_id(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }

@@ -1,7 +1,7 @@
 //! Membership: how hosts form one etcd cluster by themselves.
 //!
-//! All modules except [`shell`] are pure: they take values and return values. [`shell`] reads what
-//! they need and carries out what they decide. A module there has the same name as the pure module
+//! All modules except [`shell`] are pure: they take values and return values. [`shell`] reads their
+//! input and carries out their decisions. Each of its modules has the same name as the pure module
 //! that it serves.
 
 pub mod address;

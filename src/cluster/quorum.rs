@@ -10,7 +10,7 @@ pub fn quorum(voters: usize) -> usize {
 pub struct Votes {
     /// All voters.
     pub voters: usize,
-    /// Those that answer.
+    /// The voters that answer.
     pub up: usize,
 }
 
@@ -25,7 +25,7 @@ impl Votes {
         self.up.saturating_sub(quorum(self.voters))
     }
 
-    /// The votes after a member that answers got a vote.
+    /// The votes after the promotion of a learner that answers.
     #[must_use]
     pub fn promoted(self) -> Votes {
         Votes { voters: self.voters + 1, up: self.up + 1 }

@@ -1,6 +1,6 @@
 //! Decides whether a cluster that lost its quorum may be created again from the data of one host,
-//! and of which host. As long as a quorum is possible, the answer is no: it is enough to start the
-//! agents.
+//! and which host's data to use. A recovery is rejected as long as a quorum is possible: then it is
+//! enough to start the agents.
 
 use std::path::PathBuf;
 
@@ -19,12 +19,12 @@ pub enum Recovery {
         from: Option<String>,
         /// The new peer URLs of its member; empty keeps the old ones.
         peer: Vec<String>,
-        /// All addresses changed at once. A running agent knows its own ones.
+        /// All addresses changed at once. A running agent knows its own new addresses.
         addresses_changed: bool,
     },
     /// Create another cluster with the data of a snapshot.
     Snapshot {
-        /// Its file, absolute.
+        /// The absolute path of the snapshot file.
         file: PathBuf,
     },
 }
@@ -44,7 +44,7 @@ impl From<String> for Failure {
     }
 }
 
-/// How far the log of a remaining member goes.
+/// The log position of a surviving member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survivor {
     /// Its host.
@@ -73,7 +73,7 @@ pub struct Survey {
 /// Whether the cluster may be created again from this host's data.
 ///
 /// # Errors
-/// One sentence.
+/// The reason for the rejection, in one sentence.
 pub fn judge(found: &Survey) -> Result<(), String> {
     let own = &found.own;
     if let Some(named) = found.named.as_ref().filter(|named| **named != own.host) {

@@ -1,5 +1,5 @@
-//! Decides what an agent does when it starts, as a table. It never creates a cluster if the state
-//! directory knows one, or if seeds were given.
+//! A decision table for the first step of a starting agent. The agent never creates a cluster if
+//! the state directory belongs to one, or if seeds were given.
 
 use super::state_folder::Phase;
 
@@ -78,7 +78,7 @@ pub enum Start {
     FoundAgain,
     /// Ask seeds and stored endpoints until they answer, then offer to serve.
     Seek,
-    /// Start etcd with the stored list.
+    /// Start etcd with the stored list of members.
     Spawn,
     /// Archive the data and offer to serve.
     Archive,

@@ -1,6 +1,6 @@
-//! Format of `identity.json`: the host that a state directory belongs to, and how far its
-//! membership has come. The phase is stored before the step that it names, so an interrupted step
-//! is noticed.
+//! Format of `identity.json`: the host that a state directory belongs to, and the phase of its
+//! membership. The phase is stored before the step that it names, so an interrupted step is
+//! noticed.
 
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +70,7 @@ pub struct StateIdentity {
     /// The version of the etcd that last wrote the data. Earlier versions did not store this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
-    /// Every member has a certificate for members, so our etcd requires one from the others.
+    /// Every member has a member certificate, so our etcd requires one from the others.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
     /// The cluster options of the last start, without secrets. Earlier versions did not store them.
@@ -147,8 +147,8 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether data of this member and cluster belong to another directory. IDs that are not known
-    /// yet match all data.
+    /// Whether etcd data with these member and cluster IDs belong to another state directory. An ID
+    /// that is not stored yet matches any data.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

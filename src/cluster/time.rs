@@ -16,7 +16,7 @@ pub fn date(at: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
-/// The same to the minute: `2026-11-22 10:31 UTC`.
+/// The date and time without seconds: `2026-11-22 10:31 UTC`.
 pub fn date_to_minute(at: u64) -> String {
     let (year, month, day) = civil(at / DAY);
     format!("{year:04}-{month:02}-{day:02} {}", clock(at))
@@ -65,7 +65,7 @@ pub fn ago(at: u64, now: u64) -> String {
 
 /// Year, month and day of a number of days since 1 January 1970.
 fn civil(days: u64) -> (u64, u64, u64) {
-    // This skips whole cycles of 400 years first, so that large numbers take no longer.
+    // This skips whole cycles of 400 years first, so that large numbers do not slow the loop down.
     let (mut year, mut left) = (1970 + days / 146_097 * 400, days % 146_097);
     loop {
         let length = 365 + u64::from(leap(year));

@@ -110,15 +110,14 @@ fn asks_for_tls(typed: &Typed<'_>) -> Option<String> {
     typed.asks_for_tls.map(str::to_owned).or(url)
 }
 
-/// Rejects unprotected URLs beyond this machine: anybody who reaches them could read and change the
-/// store.
+/// Rejects URLs without TLS that other machines can reach: anybody who reaches them could read and
+/// change the store.
 fn refuse_open<'a>(urls: impl Iterator<Item = &'a Url>, insecure: bool) -> Result<(), StartError> {
     let mut open = urls.filter(|url| !url.tls && !insecure && !url.is_loopback());
     open.next().map_or(Ok(()), |url| Err(StartError::OpenNetwork { url: url.text.clone() }))
 }
 
-/// Rejects a mix of protected and unprotected URLs, since a single unprotected one exposes the
-/// store.
+/// Rejects a mix of URLs with and without TLS, since a single URL without TLS exposes the store.
 fn refuse_mixed<'a>(
     mut urls: impl Iterator<Item = &'a Url>,
     asks: Option<String>,

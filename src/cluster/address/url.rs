@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::cluster::StartError;
 
-/// A URL in its parts.
+/// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     /// The URL without a trailing slash. It gets `http://` if it was typed without a scheme.
@@ -18,7 +18,7 @@ pub struct Url {
 }
 
 impl Url {
-    /// Parses `text`. `flag` and `default_port` belong to the option that it came from.
+    /// Parses `text`. `flag` and `default_port` belong to the option that supplied `text`.
     pub fn parse(flag: &'static str, text: &str, default_port: u16) -> Result<Url, StartError> {
         let bad = |why| StartError::BadUrl { flag, url: text.into(), why };
         let (tls, rest) = match text.split_once("://") {
@@ -52,13 +52,13 @@ impl Url {
         self.host.parse().ok()
     }
 
-    /// Whether only this machine can reach it.
+    /// Whether only this machine can reach the URL.
     pub fn is_loopback(&self) -> bool {
         self.address().is_some_and(|a| a.is_loopback())
     }
 }
 
-/// Splits a text into host and port. Returns `None` if the text after the colon is no port.
+/// Splits a text into host and port. Returns `None` if the text after the colon is not a port.
 fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     if let Some(rest) = text.strip_prefix('[') {
         let (host, after) = rest.split_once(']')?;

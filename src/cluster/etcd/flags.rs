@@ -9,21 +9,21 @@ use crate::cluster::records::timers::Timers;
 use crate::cluster::state_folder::StateIdentity;
 use crate::cluster::tls::{Files, names};
 
-/// How many characters of the instance are in a member's name.
+/// How many characters of the instance ID are in a member's name.
 const INSTANCE: usize = 8;
 
 /// A version of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
-    /// The first number.
+    /// The major version.
     pub major: u16,
-    /// The second.
+    /// The minor version.
     pub minor: u16,
-    /// The third.
+    /// The patch version.
     pub patch: u16,
 }
 
-/// The oldest etcd that knows learners.
+/// The oldest etcd that supports learners.
 pub const OLDEST: Version = Version { major: 3, minor: 4, patch: 0 };
 
 impl Version {
@@ -38,16 +38,17 @@ impl Version {
         Some(Version { major: next()?, minor: next()?, patch: next()? })
     }
 
-    /// Whether an etcd of this version can join a cluster whose oldest member has `oldest`. The
-    /// same rule holds for data of that version.
+    /// Whether an etcd of this version can join a cluster whose oldest member runs version
+    /// `oldest`. The same rule decides whether it can use data that version `oldest` wrote.
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }
 
-    /// Returns the version that has to run first after `last`, or `None` if this version can follow
-    /// directly. Older versions do not start, and no minor version can be skipped. If a 3.5 before
-    /// 3.5.26 promoted a learner, 3.6 still treats it as a learner
-    /// (<https://github.com/etcd-io/etcd/issues/19557>). 3.7 requires members of 3.6.11 or later.
+    /// Returns the intermediate version that an upgrade from `last` to this version needs, or
+    /// `None` if a direct upgrade works. Older versions do not start, and no minor version can be
+    /// skipped. If a 3.5 release before 3.5.26 promoted a learner, 3.6 still treats that member as
+    /// a learner (<https://github.com/etcd-io/etcd/issues/19557>). 3.7 requires members of 3.6.11
+    /// or later.
     pub fn step_before(self, last: Version) -> Option<String> {
         const LAST_STEPS: [Version; 2] =
             [Version { major: 3, minor: 5, patch: 26 }, Version { major: 3, minor: 6, patch: 11 }];
@@ -94,10 +95,10 @@ pub struct Child<'a> {
     pub identity: &'a StateIdentity,
     /// Whether etcd creates a cluster.
     pub mode: Mode,
-    /// Whether etcd itself checks membership changes. It rejects some that our own rules allow, so
-    /// each additional voter takes 5 s.
+    /// Whether etcd itself checks membership changes. It rejects some changes that our own rules
+    /// allow, so each additional voter takes 5 s.
     pub strict: bool,
-    /// The size limit of its data in bytes.
+    /// The size limit of etcd's data in bytes.
     pub quota: u64,
     /// The heartbeat interval and election timeout.
     pub timers: Timers,
@@ -115,12 +116,12 @@ pub struct Child<'a> {
     pub tls: Option<&'a (Files, Files)>,
     /// The list of revoked certificates, if there is one.
     pub revoked: Option<&'a Path>,
-    /// Whether other members must have a certificate for members.
+    /// Whether other members must have a member certificate.
     pub members_only: bool,
 }
 
 /// The member name of a host. It must be unique in `--initial-cluster`. etcd has no other use for
-/// it.
+/// the name.
 pub fn member_name(identity: &StateIdentity) -> String {
     name_of(&identity.hostname, &identity.instance)
 }
@@ -132,7 +133,7 @@ pub fn name_of(host: &str, instance: &str) -> String {
 
 /// The host in a member's name.
 pub fn host_of(name: &str) -> &str {
-    // The name also has a dash.
+    // A dash separates the host from the instance ID.
     name.len().checked_sub(INSTANCE + 1).and_then(|end| name.get(..end)).unwrap_or(name)
 }
 
@@ -206,7 +207,8 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
     arguments
 }
 
-/// Returns the flags for one side. Both ends of a connection must have a certificate.
+/// Returns the TLS flags for the client side or the peer side. Both ends of a connection must have
+/// a certificate.
 fn certificates(side: &str, files: &Files) -> [String; 4] {
     [
         format!("--{side}cert-file={}", files.cert.display()),
@@ -224,8 +226,9 @@ pub fn keeps_variable(name: &str) -> bool {
     KEPT.contains(&name)
 }
 
-/// Returns the list of members for the flags of a joining member. Our own entry has our name, and
-/// the others have their IDs. The list includes members that have not started yet.
+/// Returns the list of members for the flags of a joining member. The joining member is listed
+/// under its name, and the other members under their IDs. The list includes members that have not
+/// started yet.
 pub fn initial_cluster<'a>(
     members: impl IntoIterator<Item = (u64, &'a [String])>,
     own: (u64, &str),

@@ -104,8 +104,8 @@ pub fn read(text: &str) -> Line {
     }
 }
 
-/// Returns the line that explains an exit: the last one with a known meaning other than a slow or
-/// foreign member, else the last error.
+/// Returns the line that explains an exit: the last line with a known class other than `Slow` and
+/// `Foreign`. Without such a line, returns the last error.
 pub fn cause(lines: &[Line]) -> Option<&Line> {
     let telling =
         |line: &&Line| line.class.is_some_and(|c| c != Class::Slow && c != Class::Foreign);

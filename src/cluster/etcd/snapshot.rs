@@ -21,7 +21,7 @@ pub const FIRST: u64 = 600;
 const SHORTEST: u64 = 3600;
 /// The size of the hash that etcd appends to the database.
 pub const HASH: usize = 32;
-/// The end of every file name.
+/// The suffix of every file name.
 const END: &str = ".db";
 
 /// A snapshot in a state directory.
@@ -35,7 +35,7 @@ pub struct Snapshot {
     pub why: String,
     /// Its size.
     pub bytes: u64,
-    /// Whether the file is complete, which its hash shows.
+    /// Whether the file is complete according to its hash.
     pub whole: bool,
 }
 
@@ -46,7 +46,8 @@ pub fn name(at: u64, why: &str) -> String {
     format!("{}T{}Z-{at}-{why}{END}", &date[..8], &date[8..])
 }
 
-/// Returns when and why a snapshot was saved, from its file name. Returns `None` for another file.
+/// Returns when and why a snapshot was saved, from its file name. Returns `None` if the file is not
+/// a snapshot.
 pub fn parse(name: &str) -> Option<(u64, String)> {
     let mut parts = name.strip_suffix(END)?.splitn(3, '-');
     let (date, at, why) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?);
@@ -76,7 +77,7 @@ pub fn surplus(names: &[String]) -> Vec<String> {
 }
 
 /// Returns the names to remove so that `missing` more bytes are free, given the size of each file.
-/// It selects only automatic snapshots, the oldest first, and never the newest `least`.
+/// It selects only automatic snapshots, the oldest first, and never the newest `least` snapshots.
 pub fn make_room(sizes: &[(String, u64)], missing: u64, least: usize) -> Vec<String> {
     let names: Vec<String> = sizes.iter().map(|(name, _)| name.clone()).collect();
     let (_, automatic) = by_age(&names);
@@ -102,8 +103,9 @@ pub fn due_in(names: &[String], now: u64) -> u64 {
 /// Returns the seconds until the next snapshot on the voter with this rank. The voters take turns.
 /// Otherwise all of them would be busy, and would fill their disks, in the same minute.
 ///
-/// `age` is how many seconds the agent has run. It counts if there is no snapshot, or if all have
-/// later times than now. So snapshots continue even if the clock was ahead for a while.
+/// `age` is how many seconds the agent has run. The schedule uses `age` if there is no snapshot, or
+/// if all snapshots are dated in the future. So snapshots continue even if the clock was ahead for
+/// a while.
 pub fn next_in(names: &[String], now: u64, age: u64, (rank, voters): (usize, usize)) -> u64 {
     let (rank, voters) = (rank as u64, (voters as u64).max(1));
     let newest = names.iter().filter_map(|name| Some(parse(name)?.0)).filter(|at| *at <= now).max();
@@ -141,8 +143,8 @@ impl Check {
 
     /// Whether the snapshot is complete and its hash correct.
     pub fn whole(self) -> bool {
-        // The database consists of whole pages. If the size shows no hash after them, the file is
-        // incomplete.
+        // The database consists of whole pages. Unless the size equals whole pages plus the hash,
+        // the file is incomplete.
         self.bytes % 512 == HASH as u64 && self.hash.finalize().as_slice() == self.tail
     }
 }
@@ -216,7 +218,7 @@ mod tests {
             assert_eq!(next_in(&all, next + 1, 0, (rank, 3)), 0, "{rank}");
         }
         for names in [&[][..], &all] {
-            // This also works without a snapshot, and after the clock was set back.
+            // The schedule also works without a snapshot, and after the clock was set back.
             assert_eq!(next_in(names, 7, 0, (0, 3)), FIRST);
             assert_eq!(next_in(names, 7, FIRST - 5, (0, 3)), 5);
             assert_eq!(next_in(names, 7, FIRST, (0, 3)), 0);
@@ -234,6 +236,6 @@ mod tests {
         assert!(gone(0, 1).is_empty());
         assert_eq!(gone(5, 1), [name(100, "scheduled")]);
         assert_eq!(gone(99, 1), [name(100, "scheduled"), name(300, "before-size")]);
-        assert_eq!(gone(99, 0).len(), 3, "what a person asked for stays");
+        assert_eq!(gone(99, 0).len(), 3, "requested snapshots are kept");
     }
 }

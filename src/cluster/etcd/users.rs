@@ -39,9 +39,10 @@ pub struct AuthRecord {
     pub on: bool,
     /// The host whose agent got the request.
     pub by: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub at: u64,
-    /// Channels with rights, in addition to those that are known from elsewhere.
+    /// Channels that hosts get rights for, in addition to the channels that agents find by
+    /// themselves.
     #[serde(default)]
     pub channels: BTreeSet<String>,
 }
@@ -56,7 +57,7 @@ impl AuthRecord {
 /// A right of a role for some keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Right {
-    /// Whether the role may also write them.
+    /// Whether the role may also write the keys.
     pub write: bool,
     /// The first key.
     pub key: String,
@@ -69,7 +70,7 @@ impl Right {
         Right { write: true, key, end: String::new() }
     }
 
-    /// A right for all keys below one that ends in a slash.
+    /// A right for all keys below `key`, which ends in a slash.
     fn below(write: bool, key: String) -> Self {
         // `0` is the character after the slash.
         let end = key.strip_suffix('/').map(|start| format!("{start}0")).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Reads from etcd's write-ahead log which member and cluster it belongs to, and how far it goes.
-//! The entries themselves are not read.
+//! Reads from etcd's write-ahead log the IDs of its member and cluster, and its last committed
+//! position. The entries themselves are not read.
 
 /// How many bytes at the start of a log are read.
 pub const HEAD: u64 = 512;
@@ -13,7 +13,7 @@ pub struct Owner {
     pub cluster: u64,
 }
 
-/// How far the committed data of a member go, as far as it knows.
+/// The last log position that a member knows to be committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalEnd {
     /// The raft term.
@@ -42,7 +42,7 @@ pub fn end(log: &[u8]) -> Option<WalEnd> {
     Some(WalEnd { term: number(1), index: number(3) })
 }
 
-/// Returns the contents of all records with one type.
+/// Returns the contents of all records of the given type.
 fn of_kind<'a>(
     records: impl Iterator<Item = &'a [u8]>,
     kind: u64,
@@ -65,7 +65,7 @@ fn records(mut log: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The value of a field. Its type decides which of the two is used.
+/// The value of a field. The field's type decides whether the value is a number or a byte string.
 struct Field<'a> {
     number: u64,
     bytes: &'a [u8],
@@ -138,7 +138,7 @@ mod tests {
         let log = [LOG[..56].to_vec(), state(2, 5), entry.clone(), state(3, 9), entry].concat();
         assert_eq!(end(&log), Some(WalEnd { term: 3, index: 9 }));
         let ahead = [log.clone(), vec![0; 64]].concat();
-        assert_eq!(end(&ahead), Some(WalEnd { term: 3, index: 9 }), "space kept for more");
+        assert_eq!(end(&ahead), Some(WalEnd { term: 3, index: 9 }), "preallocated space");
         for cut in 0..log.len() {
             end(&log[..cut]);
         }

@@ -1,5 +1,5 @@
-//! Decides what follows when etcd has exited by itself. A member is given up only if other members
-//! have its data, and a problem that only a person can solve is retried with pauses.
+//! Selects the next step when etcd has exited by itself. A member is given up only if other members
+//! have its data. If only a person can solve the problem, etcd is restarted after long pauses.
 
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
@@ -12,7 +12,7 @@ pub const TRIES: u32 = 5;
 pub enum Cause {
     /// Its log gives this reason.
     Logged(Class),
-    /// A signal ended it, and the agent did not send that.
+    /// A signal that the agent did not send ended etcd.
     Signal,
     /// The reason is not known.
     Unknown,
@@ -21,13 +21,13 @@ pub enum Cause {
 /// The facts about an exit.
 #[derive(Clone, Copy, Debug)]
 pub struct EtcdExit {
-    /// Why.
+    /// Why etcd exited.
     pub cause: Cause,
     /// The stage of the membership.
     pub phase: Phase,
     /// The other voters have a quorum without this one, so they have its data too.
     pub others: bool,
-    /// How many times in a row it exited for this reason, including this time.
+    /// How many times in a row etcd exited for this reason, including this time.
     pub times: u32,
 }
 
@@ -51,16 +51,16 @@ pub fn next(end: EtcdExit) -> AfterExit {
     let member = matches!(end.phase, Phase::Member | Phase::Leaving);
     match end.cause {
         Cause::Logged(Class::Removed) => AfterExit::Rejoin("removed"),
-        // A joining member has no data of its own, and its place keeps other hosts waiting. So it
-        // gives the place back and asks for another one. The member that its etcd asked may only
-        // have been down: etcd reports a version problem in this case too.
+        // A joining member has no data of its own, and keeps other hosts from joining. So the host
+        // gives this member up and asks to join again. This also applies to a version error, since
+        // etcd reports the same error if the member that it contacted was merely down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
-        // The member that it asked may have just come back, and may have returned an old list.
+        // The member that etcd contacted may have just restarted and returned an old list.
         Cause::Logged(Class::StaleList) if last => AfterExit::Rejoin("stale"),
         Cause::Logged(Class::Amnesia | Class::Disk) if member && end.others => AfterExit::GiveUp,
-        // A panic may not happen again. After five times in a row, the data are the cause.
+        // A single panic may be transient. After five panics in a row, the data count as the cause.
         Cause::Logged(Class::Panic) if last && member && end.others => AfterExit::GiveUp,
         _ if last => AfterExit::Rest,
         _ => AfterExit::Again,

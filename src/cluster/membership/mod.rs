@@ -58,11 +58,12 @@ pub enum Event {
     Failed,
     /// The state directory cannot be written. The text says why.
     Refused,
-    /// No member answers yet. The text says which ones and why. The current command continues.
+    /// No member answers yet. The text says which members were tried and why they failed. The
+    /// current command continues.
     Silent,
     /// A member rejects this host, or belongs to another cluster. The current command continues.
     Barred,
-    /// The name claim was lost or renewed. The offer to serve ends with the old one.
+    /// The name claim was lost or renewed. The offer to serve expires with the old claim.
     Claim,
     /// The current nomination of this host.
     Order(Option<Nomination>),
@@ -100,9 +101,9 @@ pub enum Wording {
     NoEtcd,
     /// The text that came with the event, with a note that a person has to solve the problem.
     Mend {
-        /// Its version does not fit the cluster.
+        /// The version of etcd is not compatible with the cluster.
         version: bool,
-        /// How many times in a row it exited for this reason.
+        /// How many times in a row etcd exited for this reason.
         times: u32,
     },
 }
@@ -133,7 +134,7 @@ pub enum Command {
     UseOwn,
     /// Ask all known hosts until the cluster answers, and check that this host belongs to it.
     Seek,
-    /// Write the offer to serve, until the store accepts it.
+    /// Write the offer to serve, and retry until the store accepts it.
     Offer {
         /// When the host made its first offer. The longest waiting host comes first.
         since: Duration,
@@ -151,9 +152,9 @@ pub enum Command {
     /// Store the IDs of our etcd and the phase `member`. The host that creates a cluster writes the
     /// cluster's records before that.
     Accept {
-        /// How it was started.
+        /// How etcd was started.
         mode: Mode,
-        /// It has a vote.
+        /// The member has a vote.
         votes: bool,
     },
     /// Correct our URLs in the list of members through our own etcd.
@@ -162,7 +163,8 @@ pub enum Command {
     Clear(&'static str),
     /// Archive the data with this reason, and forget the membership.
     Archive(&'static str),
-    /// Request the removal of our old member with this reason, until the store accepts it.
+    /// Request the removal of our old member with this reason, and retry until the store accepts
+    /// the request.
     GiveUp(&'static str),
 }
 

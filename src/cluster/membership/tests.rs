@@ -1,4 +1,4 @@
-//! Tests of the state machine: its transitions, and what holds on every path through it.
+//! Tests of the state machine: its transitions, and the invariants of every path through it.
 
 use Command::{
     Accept, Archive, Clear, Correct, Follow, Found, GiveUp, Kill, Offer, Readdress, Say, Seek,
@@ -90,7 +90,7 @@ fn first_host_creates_a_cluster_and_votes() {
     assert_eq!((one.looks(), one.step(seconds(1), LED)), (None, vec![]), "one after the other");
     assert_eq!(one.step(seconds(1), Done), []);
     assert_eq!(one.step(seconds(1), LED), [&VOTES[..], &[Correct]].concat());
-    // When it starts again, it no longer creates a cluster.
+    // When etcd starts again, it no longer creates a cluster.
     let again = one.step(seconds(2), ended(Cause::Unknown));
     assert_eq!(again, [Say(Role::Starting, Heard)]);
     let until = one.until().expect("a pause");
@@ -118,7 +118,7 @@ fn spare_follows_an_order_once_and_becomes_a_voter() {
     assert_eq!(one.step(seconds(1), Order(None)), []);
     assert_eq!(one.step(seconds(1), ordered(7)), [Follow]);
     assert_eq!(one.step(seconds(1), Done), STARTS);
-    assert_eq!(tell(&mut one, 1, &[Done, ordered(7)]), [], "that is the one which it follows");
+    assert_eq!(tell(&mut one, 1, &[Done, ordered(7)]), [], "the nomination is unchanged");
     assert_eq!(one.step(seconds(2), LEARNER), [Accept { mode: Mode::Existing, votes: false }]);
     assert_eq!(tell(&mut one, 2, &[Done, LEARNER]), [Say(Role::Learner, Nothing)]);
     assert_eq!((one.looks(), one.awaits_order()), (Some(ProbeTiming::Waiting), false));
@@ -132,7 +132,7 @@ fn spare_follows_an_order_once_and_becomes_a_voter() {
 fn rewritten_offer_keeps_its_age() {
     let mut one = volunteer();
     assert_eq!(one.step(seconds(9), Claim), [Offer { since: seconds(0), not_before: 0 }]);
-    assert!(!one.awaits_order(), "an order counts for an offer that is written");
+    assert!(!one.awaits_order(), "the offer must be written before a nomination");
     assert_eq!(tell(&mut one, 9, &[Done, ordered(3)]), [Follow]);
 }
 
@@ -147,7 +147,7 @@ fn useless_etcd_is_stopped_and_the_start_repeated() {
         (Phase::Joining, 5, look(false, true, false), Heard, GiveUp("failed")),
         (Phase::Bootstrapping, 15, Time, Text(late), Clear("unfounded")),
         (Phase::Bootstrapping, 5, look(false, true, false), Heard, Clear("unfounded")),
-        // The data of a member are not archived because of another etcd at its port.
+        // Another etcd at a member's port does not cause the member's data to be archived.
         (Phase::Member, 5, look(false, true, false), Heard, Readdress),
         (Phase::Leaving, 5, look(false, true, false), Heard, Readdress),
     ] {
@@ -189,28 +189,29 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         // Its etcd waits for voters that no longer exist.
         let mut one = starting(phase);
         assert_eq!(tell(&mut one, 60, &[mute(true), Unlisted]), [removed, Kill]);
-        assert_eq!(one.step(seconds(61), Unlisted), [removed], "it is ending already");
+        assert_eq!(one.step(seconds(61), Unlisted), [removed], "etcd is already stopping");
         assert_eq!(one.step(seconds(61), ended(Cause::Signal)), [Archive("removed")]);
-        assert_eq!(one.step(seconds(62), Unlisted), [], "it is under way");
-        assert_eq!(one.step(seconds(62), Done), [Seek], "and not the whole agent");
+        assert_eq!(one.step(seconds(62), Unlisted), [], "archiving is under way");
+        assert_eq!(one.step(seconds(62), Done), [Seek], "the agent keeps running");
         assert_eq!(one.step(seconds(63), Unlisted), [], "it has no member any more");
-        // It waits before it starts etcd again, or before it asks the others to correct the list.
+        // The host waits before it starts etcd again, or before it asks the others to correct the
+        // list.
         let mut one = starting(phase);
         tell(&mut one, 5, &[ended(Cause::Unknown)]);
         assert_eq!(one.step(seconds(5), Unlisted), [removed, Archive("removed")]);
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(one.step(seconds(1), Unlisted), [removed, Archive("removed")]);
-        assert_eq!(one.step(seconds(1), Done), [Seek], "what was in hand is let go");
+        assert_eq!(one.step(seconds(1), Done), [Seek], "the pending command is dropped");
         // etcd is about to start. The next check comes after that.
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // A host that is not a member yet learns this from its nomination.
+    // A host that is not a member yet learns of its removal from its nomination.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
-    assert_eq!(voter().step(seconds(5), Unlisted), [], "its own etcd knows better");
+    assert_eq!(voter().step(seconds(5), Unlisted), [], "a serving etcd takes precedence");
     let mut stays_out = Membership::new(true, true);
     let begin = Event::Begin { start: Start::Spawn, phase: Phase::Member, member: Some(70) };
     let said = tell(&mut stays_out, 1, &[begin, Unlisted, Done]);
@@ -230,7 +231,7 @@ fn host_that_failed_to_join_waits_and_ignores_the_old_order() {
         assert_eq!(tell(&mut one, at + 31, &[Done]), [Seek]);
         let said = one.step(seconds(at + 32), Done);
         assert_eq!(said, [Offer { since: seconds(at + 32), not_before: rest }]);
-        assert_eq!(tell(&mut one, at + 33, &[Done, ordered(seq)]), [], "that order failed");
+        assert_eq!(tell(&mut one, at + 33, &[Done, ordered(seq)]), [], "failed nomination");
     }
     // After a member has run for a while, its earlier failures no longer count.
     tell(&mut one, 1_000, &[ordered(9), Done, Done, LED, Done, LED, Done]);
@@ -322,10 +323,10 @@ fn each_etcd_exit_has_its_commands() {
         }
         assert_eq!(got, said, "{class:?} {phase:?} {others} {times}");
         if matches!(said[..], [Say(Role::Blocked, _)]) {
-            assert_eq!(now - ended, seconds(60), "{class:?}: it may be mended by then");
+            assert_eq!(now - ended, seconds(60), "{class:?}: time for a repair");
         }
     }
-    // The data stay until the request is written. Meanwhile the status says what prevents that.
+    // The data stay until the request is written. Meanwhile the status says why the write fails.
     let mut one = voter();
     tell(&mut one, 1, &[ended(Cause::Logged(Class::Disk))]);
     assert_eq!(one.step(seconds(2), Event::Silent), [Say(Role::Blocked, Heard)]);
@@ -342,7 +343,7 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // An attempt that led to nothing does not count as a failure.
+    // The attempt that could not be cancelled does not count as a failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());
@@ -435,7 +436,7 @@ fn host_without_etcd_is_a_client() {
     assert_eq!(one.step(seconds(0), begin), [Seek]);
     assert_eq!(one.step(seconds(1), Event::Silent), [Say(Role::Client, Heard)]);
     assert_eq!(one.step(seconds(1), Event::Barred), [Say(Role::Blocked, Heard)]);
-    assert_eq!(one.in_hand(), Some(Seek), "it goes on asking");
+    assert_eq!(one.in_hand(), Some(Seek), "the search continues");
     assert_eq!(one.step(seconds(2), Done), [Say(Role::Client, NoEtcd)]);
     assert_eq!(one.step(seconds(3), ordered(3)), []);
     let (mut one, _) = begun(Start::Seek, Phase::None);
@@ -453,7 +454,7 @@ fn failed_write_is_repeated_before_other_commands() {
     clear.step(seconds(0), look(false, true, false));
     clear.step(seconds(0), ended(Cause::Signal));
     for mut one in [found, archive, follow, clear] {
-        let refused = one.in_hand().expect("something that the disk may refuse");
+        let refused = one.in_hand().expect("a command that writes to the disk");
         assert_eq!(one.step(seconds(1), Refused), [blocked], "{refused:?}");
         assert_eq!(one.until(), Some(seconds(11)), "{refused:?}");
         assert_eq!(one.step(seconds(10), Time), [], "{refused:?}");
@@ -466,7 +467,7 @@ fn failed_write_is_repeated_before_other_commands() {
     let (mut one, _) = begun(Start::Spawn, Phase::Joining);
     assert_eq!(one.step(seconds(1), Refused), [blocked]);
     assert_eq!(one.step(seconds(11), Time), STARTS);
-    // If the IDs of an etcd cannot be stored, it must not continue.
+    // If the IDs of an etcd cannot be stored, that etcd must not continue.
     let mut one = starting(Phase::Joining);
     assert_eq!(tell(&mut one, 1, &[LED, Refused]), [blocked, Kill]);
     assert_eq!(one.step(seconds(2), ended(Cause::Signal)), []);
@@ -556,10 +557,10 @@ impl Walk {
             match command {
                 Spawn(mode) => {
                     assert!(!self.child, "a second child");
-                    assert!(mode == Mode::Existing || !self.accepted, "a second founding");
+                    assert!(mode == Mode::Existing || !self.accepted, "cluster created twice");
                 }
                 Found | Follow | Clear(_) | Archive(_) => {
-                    assert!(!self.child, "{command:?} under a child that runs");
+                    assert!(!self.child, "{command:?} while the child runs");
                     self.accepted &= command != Found;
                 }
                 Accept { .. } | Correct => assert!(self.child, "{command:?} without a child"),
@@ -571,7 +572,7 @@ impl Walk {
                 _ => {}
             }
         }
-        // Something always continues, unless the machine waits for a person.
+        // The machine is never stuck, unless it waits for a person.
         let one = &self.one;
         let waits = one.in_hand().is_some() || one.until().is_some() || one.looks().is_some();
         assert!(waits || one.awaits_order() || self.killed || self.rests, "stuck: {one:?}");

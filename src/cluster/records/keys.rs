@@ -1,8 +1,8 @@
 //! The keys of the cluster in the store, and the JSON records behind them.
 //!
 //! A record that this version cannot read is `None`, never a default; only fields that were added
-//! later have defaults. Records hold no deadlines as times of day, since clocks of hosts differ:
-//! they hold numbers of seconds, which count from when a host first sees the record.
+//! later have defaults. Records hold no deadlines as times of day, since clocks of hosts differ.
+//! Instead, records hold numbers of seconds, which count from when a host first sees the record.
 //! [`crate::cluster::leader::writes`] shows which host writes which record.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,7 @@ pub fn change() -> String {
     format!("{PREFIX}change")
 }
 
-/// The situation that the controller saw last, and why it does nothing more.
+/// The controller's last view of the cluster, and its reasons for making no further change.
 pub fn decision() -> String {
     format!("{PREFIX}decision")
 }
@@ -104,11 +104,11 @@ pub enum PerHost {
     Away,
     /// The pause of a host that failed to join.
     Quarantine,
-    /// An order of a person to a host's agent.
+    /// A person's command to a host's agent, such as a restart.
     Order,
     /// The public keys of the certificates that were issued to a host.
     Issued,
-    /// An operator's settings for a host. The exchange of exports writes it.
+    /// An operator's settings for a host. The code that exchanges exports writes this key.
     Site,
 }
 
@@ -143,7 +143,7 @@ impl PerHost {
     }
 }
 
-/// A record's value.
+/// Serializes a record for the store.
 pub fn write<T: Serialize>(record: &T) -> Vec<u8> {
     // This fails only for maps whose keys are not strings, and no record has one.
     serde_json::to_vec(record).unwrap_or_default()
@@ -163,7 +163,7 @@ pub struct ClusterRecord {
     pub uuid: String,
     /// The token for etcd, random for each cluster.
     pub token: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub created: u64,
     /// How many times the cluster was recovered from a lost quorum.
     pub epoch: u64,
@@ -180,15 +180,15 @@ pub struct SizeRecord {
     pub v: u32,
     /// The desired size.
     pub n: u16,
-    /// The smallest number of voters that a decision may leave.
+    /// The minimum number of voters that must remain after a change.
     #[serde(default = "one")]
     pub floor: u16,
     /// An even number of voters is allowed as well.
     #[serde(default)]
     pub allow_even: bool,
-    /// The host on which a person changed this.
+    /// The host on which a person changed the size.
     pub by: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub at: u64,
 }
 
@@ -213,7 +213,7 @@ pub struct HostRecord {
     pub place: String,
     /// The process ID of the agent.
     pub pid: u32,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub started: u64,
     /// The client URLs that its etcd has or would have.
     pub client: Vec<String>,
@@ -231,7 +231,7 @@ pub struct HostRecord {
     /// records of earlier versions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// Its etcd requires certificates for members from other members.
+    /// Its etcd accepts only peers that present a member certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
     /// The CAs that it trusts, and the issuer of its certificate.
@@ -288,7 +288,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Describes the change for people, before the host's name.
+    /// Describes the change for people. The host's name follows this text.
     pub fn doing(self) -> &'static str {
         match self {
             ChangeKind::Add => "adding",
@@ -298,7 +298,8 @@ impl ChangeKind {
     }
 }
 
-/// `change`: the ticket of a membership change. There is only one, so changes happen one at a time.
+/// `change`: the ticket of a membership change. At most one ticket exists, so changes happen one at
+/// a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeRecord {
     /// [`VERSION`]
@@ -316,9 +317,9 @@ pub struct ChangeRecord {
     pub peer: Vec<String>,
     /// The host of the controller.
     pub by: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub started: u64,
-    /// Why, for people.
+    /// The reason, as text for people.
     pub why: String,
     /// After this number of seconds, a controller gives the change up.
     #[serde(default = "change_deadline")]
@@ -346,8 +347,7 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's answer to the add.
     pub initial_cluster: Vec<String>,
-    /// Every member has a certificate for members, so the new member can require one from the
-    /// others.
+    /// Every member has a member certificate, so the new member can require one from the others.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }
@@ -356,7 +356,7 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// `member/ID`: the key of a member, recorded when its host became one.
+/// `member/ID`: the public key of a member, recorded when its host joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {
     /// [`VERSION`]
@@ -383,7 +383,7 @@ pub struct RevokedRecord {
     pub v: u32,
     /// The host that had the certificate.
     pub host: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub at: u64,
 }
 
@@ -410,8 +410,8 @@ pub struct LeaveRecord {
     pub member: u64,
     /// `leave` or `disk-lost`.
     pub reason: String,
-    /// After this number of seconds, the request is void. Without it, the request stays until the
-    /// member has left.
+    /// After this number of seconds, the request expires. Without a deadline, the request stays
+    /// until the member has left.
     #[serde(default)]
     pub deadline: Option<u64>,
 }
@@ -423,7 +423,7 @@ pub struct AwayRecord {
     pub v: u32,
     /// The planned duration of the absence in seconds.
     pub seconds: u64,
-    /// Why, for people.
+    /// The reason, as text for people.
     pub why: String,
 }
 
@@ -461,7 +461,7 @@ pub struct QuarantineRecord {
     pub seconds: u64,
     /// How many times in a row it failed to join.
     pub fails: u32,
-    /// Why, for people.
+    /// The reason, as text for people.
     pub why: String,
 }
 
@@ -474,7 +474,7 @@ pub struct OrderRecord {
     pub what: String,
     /// The host on which a person gave the order.
     pub by: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub at: u64,
 }
 
@@ -485,7 +485,7 @@ pub struct HistoryRecord {
     pub change: ChangeRecord,
     /// `done`, or why the change was not made.
     pub outcome: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub ended: u64,
 }
 

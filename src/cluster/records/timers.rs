@@ -15,9 +15,9 @@ pub struct Timers {
     pub election: u32,
 }
 
-/// How many heartbeats fit into the election timeout, if only one of both is given.
+/// How many heartbeats fit into the election timeout, if only one of the two values is given.
 const USUAL: u32 = 10;
-/// The fewest heartbeats that must fit into it; etcd rejects less.
+/// The minimum number of heartbeats per election timeout; etcd rejects fewer.
 const FEWEST: u32 = 5;
 /// The shortest heartbeat interval. With a shorter one, the delays of a busy machine would cause
 /// elections while nothing is wrong.
@@ -32,8 +32,8 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// Returns the requested timers, or `None` without any. A missing value follows from the other
-    /// one.
+    /// Returns the requested timers, or `None` if neither value is given. A missing value is
+    /// derived from the other one.
     ///
     /// # Errors
     /// One sentence: the values do not fit each other, or etcd rejects them.
@@ -55,7 +55,8 @@ impl Timers {
         if fits { Ok(Some(timers)) } else { Err(TimersError(timers)) }
     }
 
-    /// Returns the timers of a member: those of the cluster, once they are known.
+    /// Returns the timers that a member uses. The cluster's timers take precedence once they are
+    /// known.
     pub fn of(cluster: Option<Timers>, asked: Option<Timers>) -> Timers {
         cluster.or(asked).unwrap_or_default()
     }

@@ -53,7 +53,7 @@ pub struct Cluster {
     pub voters: usize,
     /// How many of them answer.
     pub up: usize,
-    /// More than half of them follow one leader.
+    /// More than half of the voters follow one leader.
     pub quorum: bool,
     /// The failure tolerance; `None` without a quorum.
     pub tolerance: Option<usize>,
@@ -111,8 +111,7 @@ pub struct MemberReport {
     pub up: bool,
     /// It is the leader.
     pub leader: bool,
-    /// Since when it has answered, or not answered, as the asked host saw it; in seconds since
-    /// 1970.
+    /// When the reporting host last saw the member start or stop answering, in seconds since 1970.
     pub since: u64,
     /// The status that it reports; `None` if it does not answer.
     pub health: Option<Health>,
@@ -156,7 +155,7 @@ impl Health {
     }
 }
 
-/// The facts that the asked agent knows.
+/// The facts that the reporting agent knows.
 pub struct Facts<'a> {
     /// Seconds since 1970.
     pub now: u64,
@@ -280,7 +279,7 @@ fn rank(role: Role) -> u8 {
     }
 }
 
-/// A host from the records, without its member.
+/// Builds the entry of a host from the records, and leaves `member` empty.
 fn blank(name: &str, records: &Records) -> HostReport {
     let agent = records.hosts.get(name).map(|one| &one.record).map(|record| AgentReport {
         version: record.version.clone(),

@@ -59,7 +59,7 @@ pub enum Request {
     },
     /// A host leaves.
     Leave {
-        /// Its name; without it, the host of the asked agent.
+        /// The host's name. The default is the host whose agent receives the request.
         host: Option<String>,
         /// Only show the plan.
         dry: bool,
@@ -145,7 +145,7 @@ pub enum Answer {
     StoreAccess(Box<StoreAccess>),
     /// The request was carried out; one sentence.
     Said(String),
-    /// The agent is a standalone one, without a cluster.
+    /// The agent runs standalone, without a cluster.
     Alone,
     /// The request was rejected. One sentence says why, and what to do.
     Refused(String),
@@ -164,7 +164,7 @@ pub struct StoreAccess {
     pub cluster: Option<u64>,
     /// Whether agents run the etcd processes.
     pub ours: bool,
-    /// A URL whose server has a certificate for this other name.
+    /// A URL, and the name to expect in its server's certificate instead of the URL's host.
     pub alias: Option<(String, String)>,
     /// The trusted CA in PEM form.
     pub authority: Option<String>,
@@ -177,9 +177,9 @@ pub struct StoreAccess {
 /// The result of a membership change, or its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
-    /// The desired size, if the request was about it.
+    /// The desired size, if the request concerned the size.
     pub wanted: Option<u16>,
-    /// The desired size before.
+    /// The desired size before the request.
     pub wanted_before: Option<u16>,
     /// The host that the request is about.
     pub host: Option<String>,

@@ -1,5 +1,5 @@
-//! Judges requests about hosts: whether they are allowed, what they lead to, and what to do
-//! instead. A request that would end the quorum is rejected, also with `--force`.
+//! Checks whether a request about a host is allowed. Returns the resulting changes, or suggests an
+//! alternative. A request that would break the quorum is rejected, even with `--force`.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub struct RequestContext {
 /// An allowed request about a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permitted {
-    /// Its member, if it is one.
+    /// The host's member ID, if the host is a member.
     pub member: Option<u64>,
     /// The resulting changes.
     pub plan: Plan,
@@ -62,7 +62,7 @@ impl RequestContext {
         Err(format!("no host is named {host}; known hosts: {}", all.join(", ")))
     }
 
-    /// Returns the plan if this member asks to leave.
+    /// Returns the changes that follow if this member asks to leave.
     fn without(&self, id: u64) -> Plan {
         plan::plan(&plan::leaving(&self.seen, id))
     }
@@ -117,10 +117,10 @@ pub fn exists(known: &RequestContext, host: &str) -> Result<(), String> {
     known.place(host).map(drop)
 }
 
-/// Checks that a host can leave: its own agent carries this out.
+/// Checks that a host can leave. The host's own agent carries out the request.
 ///
 /// # Errors
-/// One sentence.
+/// The reason for the rejection, in one sentence.
 pub fn leave(known: &RequestContext, host: &str) -> Result<Permitted, String> {
     let place = known.place(host)?;
     if known.claim(host).is_none() {
@@ -149,7 +149,7 @@ pub fn leave(known: &RequestContext, host: &str) -> Result<Permitted, String> {
 /// Checks that the controller can remove a member that does not return.
 ///
 /// # Errors
-/// One sentence.
+/// The reason for the rejection, in one sentence.
 pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitted, String> {
     let (id, plan, mut notes) = match known.place(host)? {
         HostPosition::Outside => {
@@ -211,7 +211,7 @@ fn fewer(plan: &Plan) -> Vec<String> {
 /// Returns the new leader, or `None` if this host leads already.
 ///
 /// # Errors
-/// One sentence.
+/// The reason for the rejection, in one sentence.
 pub fn move_leader(known: &RequestContext, host: &str) -> Result<Option<u64>, String> {
     known.quorum()?;
     match known.place(host)? {

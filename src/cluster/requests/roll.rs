@@ -1,5 +1,5 @@
-//! Decides which agent restarts next, so that writes never stop: one at a time, unhealthy hosts
-//! first, the leader last, and only while the cluster can lose a voter.
+//! Decides which agent restarts next, so that writes never stop. Agents restart one at a time, and
+//! only while the cluster can lose a voter. Unhealthy hosts come first, and the leader last.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub enum NextRestart {
 }
 
 /// Returns the start time of each agent before the first restart. An agent has restarted once its
-/// time differs.
+/// start time has changed.
 pub fn before(report: &Report) -> BTreeMap<String, u64> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
     hosts.filter_map(|one| Some((one.host.clone(), one.agent.as_ref()?.started))).collect()
@@ -28,7 +28,7 @@ pub fn before(report: &Report) -> BTreeMap<String, u64> {
 /// Checks that a rolling restart may begin.
 ///
 /// # Errors
-/// One sentence.
+/// The reason for the rejection, in one sentence.
 pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
     let Some(cluster) = report.cluster.as_ref().filter(|one| one.quorum && one.readable) else {
         return Err("no quorum: nothing is restarted; see `quorate cluster status`".to_owned());
@@ -89,7 +89,7 @@ pub fn order_of(report: &Report) -> Vec<String> {
 /// Checks that the cluster is healthy enough to restart one agent.
 ///
 /// # Errors
-/// The reason why it is not.
+/// The reason why the cluster is not healthy enough.
 pub fn well(report: &Report, allow_gap: bool) -> Result<(), String> {
     let Some(cluster) = report.cluster.as_ref().filter(|one| one.quorum && one.readable) else {
         return Err("no quorum".to_owned());

@@ -1,5 +1,6 @@
 //! Requests and answers at the join port, and where that port is. A host can ask only for its own
-//! certificate. The other names in it are not proved: a host with a token is trusted that far.
+//! certificate. A host with a token does not have to prove that it owns the other names in the
+//! certificate.
 
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +74,7 @@ pub struct JoinRefused {
 }
 
 impl Request {
-    /// Creates a request with a token, or else for use with a certificate.
+    /// Creates a request. Without a token, the host must authenticate with its certificate.
     pub fn new(token: Option<&Token>, host: &str, names: &[String], key: &[u8]) -> Request {
         Request {
             token: token.map(|token| format!("{}.{}", token.id, token.secret.expose())),

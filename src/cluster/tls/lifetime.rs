@@ -7,9 +7,9 @@ const DAY: u64 = 24 * HOUR;
 pub const HOST: u64 = 90 * DAY;
 /// How long a CA is valid, in seconds.
 pub const AUTHORITY: u64 = 3650 * DAY;
-/// A certificate is valid from this long before its creation, since clocks differ.
+/// How far the start of a certificate's validity is backdated, since clocks differ.
 pub const BACKDATED: u64 = HOUR;
-/// How long before its end a certificate causes a warning, if the agent cannot renew it.
+/// How long before its expiry a certificate causes a warning, if the agent cannot renew it.
 pub const WARN: u64 = 14 * DAY;
 
 /// The time in which a certificate is valid, in seconds since 1970.
@@ -22,22 +22,22 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// The time of a certificate that is issued now for `lifetime` seconds.
+    /// The validity period of a certificate that is issued now for `lifetime` seconds.
     pub fn new(now: u64, lifetime: u64) -> Self {
-        // Short certificates, as in tests, start no earlier than their lifetime before now.
+        // Short-lived certificates, as in tests, are backdated by at most their lifetime.
         let back = BACKDATED.min(lifetime);
         Validity { from: now.saturating_sub(back), until: now.saturating_add(lifetime) }
     }
 
-    /// When to renew the certificate. A third of its time is left then, which is enough for several
-    /// attempts.
+    /// When to renew the certificate. A third of its lifetime is left then, which is enough for
+    /// several attempts.
     pub fn renewal(&self) -> u64 {
         self.until - self.until.saturating_sub(self.from) / 3
     }
 
     /// In how many seconds to check the certificate again.
     pub fn look_again(&self, now: u64) -> u64 {
-        // The clock may change, and a file may be replaced.
+        // Check at least once an hour, since the clock may change or a file may be replaced.
         self.renewal().saturating_sub(now).clamp(1, HOUR)
     }
 }

@@ -1,5 +1,5 @@
-//! Rules for certificates and join tokens: which certificates an agent uses, who gets one, how long
-//! they are valid, and the message for everything that is rejected.
+//! Rules for certificates and join tokens: which certificates an agent uses, which hosts get a
+//! certificate, how long it is valid, and the messages for rejections.
 
 pub mod join;
 pub mod lifetime;

@@ -7,20 +7,21 @@ use super::super::address::{Addresses, Url};
 
 /// The local names and addresses at which every agent reaches its own etcd.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// The end of the name that identifies a host in the cluster. Such names are never resolved, and no
-/// host can request one.
+/// The suffix of the name that identifies a host in the cluster. Such names are never resolved, and
+/// no host can request one.
 const IDENTITY: &str = ".host.quorate";
 
 /// The name in the certificates of members, which they require from each other. No host can have
 /// this name, so none can request it as its own.
 pub const MEMBER: &str = "_member.host.quorate";
 
-/// The end of the name that identifies a person or program with the right to deploy.
+/// The suffix of the name that identifies a person or program with the right to deploy.
 const DEPLOYER_IDENTITY: &str = ".deployer.quorate";
-/// The start of a deployer's name among those of hosts. No host can have such a name.
+/// The prefix that distinguishes a deployer's name from host names. No host name can have this
+/// prefix.
 const DEPLOYER: &str = "deployer:";
 
-/// Returns the name that identifies `host` in the cluster. It can also be a deployer.
+/// Returns the name that identifies `host` in the cluster. `host` can also be a deployer.
 pub fn identity(host: &str) -> String {
     match host.strip_prefix(DEPLOYER) {
         Some(name) => format!("{name}{DEPLOYER_IDENTITY}"),
@@ -28,12 +29,12 @@ pub fn identity(host: &str) -> String {
     }
 }
 
-/// The name of a deployer among those of hosts, in records and as a user of etcd.
+/// Returns a deployer's name with its prefix, as used in records and for its etcd user.
 pub fn deployer(name: &str) -> String {
     format!("{DEPLOYER}{}", name.strip_prefix(DEPLOYER).unwrap_or(name))
 }
 
-/// The name that a deployer has for people. `None` if it is a host.
+/// Returns a deployer's name without its prefix, or `None` for the name of a host.
 pub fn of_deployer(host: &str) -> Option<&str> {
     host.strip_prefix(DEPLOYER)
 }
@@ -51,8 +52,8 @@ pub fn advertised(addresses: &Addresses) -> Vec<String> {
     names
 }
 
-/// Returns all names and addresses for this host's certificate. `listen` has the addresses behind
-/// the names, since members check where a connection comes from.
+/// Returns all names and addresses for this host's certificate. `listen` has the addresses that the
+/// names resolve to. They are included because members check where a connection comes from.
 pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<String> {
     let mut names = vec![host.to_owned()];
     let behind = listen.iter().filter(|at| !at.ip().is_unspecified()).map(|at| at.ip().to_string());

@@ -1,5 +1,5 @@
-//! Selects the certificates of an agent by its flags. Files must be complete, and cannot be
-//! combined with the cluster's own CA.
+//! Selects the certificates of an agent by its flags. A set of certificate files must be complete,
+//! and cannot be combined with the cluster's own CA.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct TlsFlags {
     pub user: Option<String>,
     /// `--password-file`
     pub password_file: Option<PathBuf>,
-    /// How long certificates from this host are valid; without it
+    /// How long certificates issued by this host are valid; the default is
     /// [`lifetime::HOST`](super::lifetime::HOST).
     pub lifetime: Option<Duration>,
 }
@@ -53,7 +53,7 @@ impl TlsFlags {
     }
 }
 
-/// The certificate files for one side.
+/// The certificate files for the client side or the peer side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
     /// The certificate, with the intermediate ones up to the CA.
@@ -133,7 +133,8 @@ pub fn decide(flags: &TlsFlags, tls: bool, server: bool) -> Result<Plan, TlsErro
     Ok(Plan::Files { client, peer })
 }
 
-/// Returns the files for members. Without flags of their own, they are the same as for clients.
+/// Returns the files for connections between members. Without `--peer-*` flags, the client files
+/// are used.
 fn peer(flags: &TlsFlags, client: &Files) -> Result<Files, TlsError> {
     let (cert, key) = match (&flags.peer_cert_file, &flags.peer_key_file) {
         (Some(cert), Some(key)) => (cert.clone(), key.clone()),

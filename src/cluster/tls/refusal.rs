@@ -21,9 +21,9 @@ pub enum TlsError {
     /// Two flags contradict each other.
     #[error("{one} and {other} exclude each other")]
     Excludes {
-        /// The one.
+        /// The first flag.
         one: &'static str,
-        /// The other.
+        /// The second flag.
         other: &'static str,
     },
     /// A URL has `http`, but another option needs TLS.
@@ -61,7 +61,7 @@ pub enum TlsError {
     Expired {
         /// The certificate.
         cert: PathBuf,
-        /// When.
+        /// When it expired.
         at: u64,
     },
     /// The certificate from the cluster's CA has expired.
@@ -74,7 +74,7 @@ pub enum TlsError {
     Ended {
         /// The certificate.
         cert: PathBuf,
-        /// When.
+        /// When it expired.
         at: u64,
     },
     /// The text is not a join token.
@@ -100,7 +100,7 @@ pub enum TlsError {
     NotYet {
         /// The certificate.
         cert: PathBuf,
-        /// From when.
+        /// When it becomes valid.
         at: u64,
     },
     /// Another CA issued our certificate.
@@ -116,7 +116,7 @@ pub enum TlsError {
         /// The authorities.
         authority: PathBuf,
     },
-    /// Our certificate does not have an advertised name.
+    /// Our certificate lacks a name that this host advertises.
     #[error(
         "the certificate {} is for {presented}, not for {name}, which this host advertises; \
          advertise one of those names, or use a certificate for {name}",

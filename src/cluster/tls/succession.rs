@@ -38,12 +38,12 @@ pub struct AuthorityRecord {
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
-    /// A certificate from the old CA for the new one's key. Without it, anybody who can write to
-    /// the store could introduce a CA.
+    /// A certificate from the old CA for the new CA's key. Without this certificate, anybody who
+    /// can write to the store could introduce a CA.
     pub confirmed: String,
     /// The host on which a person started the change.
     pub by: String,
-    /// Seconds since 1970, for people.
+    /// Seconds since 1970, for display only.
     pub at: u64,
 }
 
@@ -73,7 +73,7 @@ pub fn waiting(stage: Stage, new: &str, hosts: &BTreeMap<String, Option<Trust>>)
 pub struct View {
     /// The stage; `None` if there never was a change.
     pub stage: Option<Stage>,
-    /// The hosts that it waits for.
+    /// The hosts that the change waits for.
     pub waiting: Vec<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Join tokens: their text, and whether one is still good for a certificate. A forger does not
-//! learn which half of a token was right.
+//! Join tokens: their text, and whether a token can still be exchanged for a certificate. A forger
+//! does not learn which half of a token was right.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -52,8 +52,8 @@ impl Token {
         Secret::new(format!("{}.{}.{}", self.id, self.secret.expose(), self.authority))
     }
 
-    /// Returns the record of the token as one for deployers. Its hash differs, so that a voter
-    /// which does not know such tokens accepts it for no host.
+    /// Returns the record of a deployer token. Its secret is hashed differently, so that a voter
+    /// without support for deployer tokens cannot accept it from a host.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
@@ -143,7 +143,7 @@ pub enum JoinRefusal {
         date_to_minute(*at)
     )]
     Expired {
-        /// When.
+        /// When it expired.
         at: u64,
     },
     /// The token was used too many times.
@@ -154,7 +154,7 @@ pub enum JoinRefusal {
     Used {
         /// The last host that used it.
         by: String,
-        /// When.
+        /// When that host used it.
         at: u64,
     },
     /// Another running agent has this name.
@@ -342,7 +342,7 @@ mod tests {
         assert_eq!(host, Judged::Refuse(JoinRefusal::OtherUse { deployer: true }));
         let deployer = judge(Some(&record), &token.secret, ("deployer:ann", "k"), now);
         assert!(matches!(deployer, Judged::Admit(_)), "{deployer:?}");
-        // A voter that does not know the field finds no such token.
+        // A voter that ignores the `deployer` field treats the token as unknown.
         let unaware = TokenRecord { deployer: false, ..record };
         let host = judge(Some(&unaware), &token.secret, ("h2", "k"), now);
         assert_eq!(host, Judged::Refuse(JoinRefusal::Unknown));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::member_id::{hex, parse_id};
 use crate::cluster::topology::status::{ClusterView, Role};
 
-/// The version of the file's form.
+/// The format version of the file.
 const VERSION: u32 = 1;
 
 /// One member.

@@ -1,6 +1,6 @@
 //! The cluster at one moment: its records, its members, and the status that each member reports.
-//! The controller uses it for decisions, and the status shows it. [`super::leader::clocks`] adds
-//! since when a state has lasted.
+//! The controller decides on this view, and the status shows it. [`super::leader::clocks`] adds how
+//! long each state has lasted.
 
 pub mod last_members;
 pub mod records;
@@ -17,7 +17,7 @@ use super::records::keys::{
 /// How far behind the leader a member may be and still count as up or ready, in log entries.
 const BEHIND: u64 = 5_000;
 
-/// Stands for the leader when a member reports only that there is one.
+/// A placeholder for the leader's ID, used when a member reports a leader without naming it.
 pub const SOMEBODY: u64 = u64::MAX;
 
 /// The status that a member reports.
@@ -41,7 +41,7 @@ pub struct MemberStatus {
     pub version: Option<Version>,
     /// The size of its data on disk.
     pub db_bytes: u64,
-    /// The part of it that is in use.
+    /// The part of this size that is in use.
     pub db_used_bytes: u64,
     /// Some member has no space left, so the store accepts no writes.
     pub full: bool,
@@ -52,7 +52,7 @@ pub struct MemberStatus {
 pub struct Member {
     /// Its id.
     pub id: u64,
-    /// Empty until it has started once.
+    /// Its name; empty until the member has started once.
     pub name: String,
     /// Its peer URLs.
     pub peer: Vec<String>,
@@ -60,7 +60,7 @@ pub struct Member {
     pub client: Vec<String>,
     /// It has no vote.
     pub learner: bool,
-    /// `None` if it did not answer, or was not asked.
+    /// Its status; `None` if the member did not answer, or was not asked.
     pub status: Option<MemberStatus>,
 }
 
@@ -76,7 +76,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The host of a member: by the order that made it one, by its name, or by its peer URL.
+    /// Finds the host of a member by the member's nomination, name or peer URL.
     pub fn host_of(&self, id: u64) -> String {
         let mut orders = self.records.nominations.iter();
         if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {
@@ -91,7 +91,8 @@ impl Topology {
         found.map(|(host, _)| host.clone()).unwrap_or_default()
     }
 
-    /// The client URL of a member. One that has not started yet is known by its agent's record.
+    /// The client URL of a member. If the member has not started yet, the URL comes from its
+    /// agent's record.
     pub fn url_of(&self, member: &Member) -> Option<String> {
         if let Some(url) = member.client.first() {
             return Some(url.clone());
@@ -115,8 +116,8 @@ impl Topology {
         })
     }
 
-    /// The client URLs of the voters, if they differ from the stored ones. Never an empty list:
-    /// no client would find the cluster again.
+    /// The client URLs of the voters, if they differ from the stored ones. The list is never empty,
+    /// or no client would find the cluster again.
     pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
         let serves = |m: &&Member| !m.learner && !m.client.is_empty();
         let endpoint = |m: &Member| Endpoint {
@@ -148,13 +149,13 @@ impl Topology {
         .collect()
     }
 
-    /// The keys of all members are recorded, so each has a certificate for members.
+    /// The keys of all members are recorded, so each has a member certificate.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }
 
-    /// Keys of the store that can go: those of former members, and requests to leave that `void`
-    /// calls too old.
+    /// Returns the store keys that can be deleted: the keys of former members, and requests to
+    /// leave that have expired according to `void`.
     pub fn stale(&self, mut void: impl FnMut(&Versioned<LeaveRecord>) -> bool) -> Vec<String> {
         let listed = |id: u64| self.members.iter().any(|m| m.id == id);
         let hosts: Vec<String> = self.members.iter().map(|m| self.host_of(m.id)).collect();

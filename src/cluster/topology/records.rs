@@ -29,7 +29,7 @@ pub struct Versioned<T> {
 /// One kind of record, by host.
 pub type ByHost<T> = BTreeMap<String, Versioned<T>>;
 
-/// The records below some prefixes. What was not read is missing.
+/// The records below some prefixes. The fields for all other prefixes are empty.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
     /// The revision of the store at which they were read.
@@ -42,11 +42,12 @@ pub struct Records {
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,
-    /// Why the controller does nothing more. The largest record, so it is parsed only when needed.
+    /// Why the controller makes no further change. This is the largest record, so it is parsed only
+    /// when needed.
     pub decision: Option<Entry>,
     /// The client URLs of the voters.
     pub endpoints: Option<Versioned<EndpointsRecord>>,
-    /// Whether etcd asks for a user.
+    /// Whether etcd requires authentication.
     pub auth: Option<AuthRecord>,
     /// Agents that run.
     pub hosts: ByHost<HostRecord>,
@@ -54,7 +55,7 @@ pub struct Records {
     pub volunteers: ByHost<VolunteerRecord>,
     /// Members that are to leave.
     pub leaves: ByHost<LeaveRecord>,
-    /// Orders to become a member.
+    /// Nominations of hosts as members.
     pub nominations: ByHost<NominateRecord>,
     /// Planned absences.
     pub away: ByHost<AwayRecord>,
@@ -67,7 +68,8 @@ pub struct Records {
 }
 
 impl Records {
-    /// Prefixes of the records that the controller decides by. The large `decision` is not needed.
+    /// Prefixes of the records that the controller needs for decisions. The large `decision` is not
+    /// needed.
     pub fn for_decisions() -> Vec<String> {
         vec![
             keys::cluster(),
@@ -86,7 +88,7 @@ impl Records {
         ]
     }
 
-    /// Prefixes of the records that a report shows and that requests are judged by.
+    /// Prefixes of the records that are needed for reports and for checking requests.
     pub fn for_requests() -> Vec<String> {
         vec![
             keys::cluster(),

@@ -16,7 +16,7 @@ use crate::ident::counted;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// The agent is a standalone one. Its store is in its own process.
+    /// The agent runs standalone. Its store is in its own process.
     Standalone,
     /// It uses the cluster but never runs etcd (`--no-server`).
     Client,
@@ -70,8 +70,8 @@ pub struct MemberView {
     /// It answers with the right cluster ID and member ID, with or without a leader.
     #[serde(default)]
     pub answers: bool,
-    /// Since when it has answered, or not answered, as this host saw it; in seconds since 1970, for
-    /// people.
+    /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
+    /// for display.
     #[serde(default)]
     pub since: u64,
     /// It is the leader.
@@ -144,7 +144,8 @@ impl ClusterView {
         if let Some(cluster) = &records.cluster {
             self.uuid.clone_from(&cluster.uuid);
         }
-        // The controller runs on the leader's host. Some members do not report which member leads.
+        // Take the leader from the controller's record, since some members do not report which
+        // member leads. The controller runs on the leader's host.
         if let Some(controller) = records.controller.as_ref().map(|one| &one.record)
             && self.leader.is_none()
         {
@@ -171,8 +172,8 @@ impl ClusterView {
         self.quorum && self.note.is_none() && self.members.iter().all(well)
     }
 
-    /// Copies from an earlier view since when members have been in their present state. A new state
-    /// begins at `now`.
+    /// Sets `since` for each member. The value comes from `earlier` if the member's state is
+    /// unchanged, and is `now` otherwise.
     pub fn remember(&mut self, earlier: &ClusterView, now: u64) {
         for member in &mut self.members {
             let known = earlier.members.iter().find(|one| one.id == member.id);
@@ -231,7 +232,7 @@ fn leader(members: &[Member]) -> Option<u64> {
 pub struct ClusterStatus {
     /// The role of this host.
     pub role: Role,
-    /// Why it does not have the role that it should have, in one sentence.
+    /// Why the host does not have the role that it should have, in one sentence.
     pub reason: Option<String>,
     /// The instance ID of this agent's state directory.
     pub instance: String,

@@ -10,7 +10,7 @@ use crate::cluster::membership::{Command, Follows, Health, Wording};
 use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 
-/// How long a member may be without a leader before it reports that.
+/// How long a member may be without a leader before the status reports the missing leader.
 const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the pauses before a restart are short again.
 const HEALTHY: Duration = Duration::from_secs(60);
@@ -74,8 +74,8 @@ impl Membership {
     /// Stops an etcd that was not accepted.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
-            // No host can have joined, since the records for that are written only after this
-            // phase.
+            // No host can have joined, since the records that hosts need to join are written only
+            // after this phase.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
             // Only a host that is not a member yet may start over. Another etcd on our port is no
@@ -124,7 +124,8 @@ impl Membership {
         }
     }
 
-    /// Handles the removal of this member if no other member can tell its etcd about it.
+    /// Handles the removal of this member when its own etcd cannot learn of the removal from the
+    /// other members.
     pub(crate) fn unlisted(&mut self) -> Vec<Command> {
         if !matches!(self.phase, Phase::Member | Phase::Leaving) {
             return Vec::new();
@@ -134,7 +135,7 @@ impl Membership {
             Stage::Starting { .. } => all.extend(self.kill(Then::Removed)),
             Stage::Ending(_) => self.stage = Stage::Ending(Then::Removed),
             Stage::Readdressing { .. } | Stage::Pausing { .. } => all.extend(self.archive(REMOVED)),
-            // The next check reports the same.
+            // Ignore the event for now: the next check reports the removal again.
             _ => return Vec::new(),
         }
         all
@@ -149,7 +150,8 @@ impl Membership {
             AfterExit::Rejoin(REMOVED) => {
                 (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
             }
-            // The other hosts do not have to wait until the time limit of this member has passed.
+            // Ask for the removal of this member, so that other hosts need not wait for its time
+            // limit.
             AfterExit::Rejoin(FAILED) => {
                 (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
             }

@@ -11,11 +11,12 @@ use crate::cluster::startup::Start;
 use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 
-/// How long a new member may take until it has a leader. Otherwise a peer that hangs could block it
-/// for ever.
+/// How long a new member may take until it has a leader. Without this limit, a peer that hangs
+/// could block it for ever.
 const JOIN: Duration = Duration::from_secs(30);
-/// How long the first member may take to lead: it needs no other host. If etcd was killed before
-/// its first entries were written, its log has no voters, and it would wait for ever.
+/// How long the first member may take to become the leader, for which it needs no other host. If
+/// etcd was killed before its first entries were written, its log has no voters, and it would wait
+/// for ever.
 const FOUND: Duration = Duration::from_secs(15);
 /// How long a correction of our URLs in the list of members may delay the start.
 const READDRESS: Duration = Duration::from_secs(2);
@@ -62,14 +63,14 @@ pub(super) enum Stage {
     /// etcd runs and has not been accepted yet.
     Starting {
         since: Duration,
-        /// When a missing leader was last checked.
+        /// When the machine last checked for a missing leader.
         judged: Duration,
     },
     Accepting {
         votes: bool,
     },
     Serving {
-        /// When it last knew a leader.
+        /// When etcd last knew a leader.
         led: Duration,
         votes: bool,
         /// The list of members has our URLs.
@@ -111,7 +112,7 @@ pub struct Membership {
     /// The phase, as in the state directory.
     phase: Phase,
     member: Option<u64>,
-    /// The last command that has a result and is not finished.
+    /// The running command whose result is still pending.
     in_hand: Option<Command>,
     /// When to repeat this command after a failed write to the state directory.
     retry: Option<Duration>,
@@ -295,7 +296,8 @@ impl Membership {
             _ => Role::Client,
         };
         if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
-            // The member may have got a vote, and the others may be waiting for it.
+            // Start etcd again: the member may have become a voter, and the other voters may need
+            // it for a quorum.
             self.fails = self.fails.saturating_sub(1);
             self.pause(now);
         }
@@ -333,7 +335,8 @@ impl Membership {
         }
     }
 
-    /// How long a starting etcd may be without a leader. A former member may wait for ever.
+    /// How long a starting etcd may be without a leader. An existing member that restarts may wait
+    /// for ever.
     fn patience(&self) -> Option<Duration> {
         match self.phase {
             Phase::Joining => Some(JOIN),
@@ -346,7 +349,7 @@ impl Membership {
         if self.phase == Phase::Bootstrapping { Mode::New } else { Mode::Existing }
     }
 
-    /// Starts etcd. Only a former member may have outdated URLs in the list of members.
+    /// Starts etcd. Only an existing member may have outdated URLs in the list of members.
     fn run(&mut self, now: Duration) -> Vec<Command> {
         match self.phase {
             Phase::Member | Phase::Leaving => {
