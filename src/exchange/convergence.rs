@@ -29,7 +29,7 @@ pub struct ConvergenceRecord {
     pub deploy: Option<DeployStatus>,
 }
 
-/// What a host says about deploys.
+/// The deploy status that a host reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployStatus {
     /// Whether it follows deploys. Otherwise, it runs a graph file of its own.
@@ -81,7 +81,7 @@ impl ConvergenceRecord {
         ConvergenceRecord { v: VERSION, generation, exports, converged, deploy: None }
     }
 
-    /// The same record with what the host says about deploys.
+    /// Returns the record with this deploy status.
     #[must_use]
     pub fn with_deploy(self, deploy: DeployStatus) -> Self {
         ConvergenceRecord { deploy: Some(deploy), ..self }
@@ -104,8 +104,9 @@ impl ConvergenceRecord {
     }
 }
 
-/// The part of one host in the sum over all hosts. `revision` is that of its publisher record. The
-/// flags say whether its set is live and whether it was received completely.
+/// The contribution of one host to the checksum over all hosts. `revision` is the revision of its
+/// publisher record. The flags say whether its set is live and whether the set was received
+/// completely.
 pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }
@@ -114,8 +115,8 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
 /// the same data, regardless of the kinds that they follow.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
-    // Every host writes the digest to the store. Half of it is enough to rule out accidental
-    // matches.
+    // Shorten the digest, because every host writes it to the store. Half of it is enough to rule
+    // out accidental matches.
     text.truncate(32);
     text
 }

@@ -9,14 +9,14 @@ use super::records;
 use crate::ident::{HostName, ResourceId};
 use crate::spec::{Fields, HostSelector};
 
-/// The channel of an export that names none.
+/// The default channel of an export.
 pub const DEFAULT_CHANNEL: &str = "default";
 
 /// The address of an export in the store. Host, kind, name and channel come from the key alone, so
 /// a record cannot forge them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
-    /// The routing scope.
+    /// The channel that the export is published in.
     pub channel: String,
     /// The kind. This agent may not know it.
     pub kind: String,
@@ -27,7 +27,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// The topic under which hosts follow it.
+    /// The topic under which hosts follow this export.
     pub fn slot(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
     }
@@ -73,10 +73,10 @@ pub enum Content {
     Fields(Fields),
     /// Fields, some of which only certain hosts can read.
     Sealed(Arc<records::record::Sealed>),
-    /// A record in a newer format, which the text names (`record version 9`). It is listed, but not
-    /// applied.
+    /// A record in a newer format. It is listed, but not applied. The text names the format
+    /// (`record version 9`).
     Unknown(String),
-    /// Not a valid record. The text gives the reason. It is not applied.
+    /// An invalid record, which is not applied. The text gives the reason.
     Broken(String),
 }
 
@@ -106,7 +106,7 @@ pub struct Export {
     pub to: HostSelector,
 }
 
-/// The properties that the site has for a host.
+/// The properties of one host in the site.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct HostInfo {
     /// The labels that an operator gave it.

@@ -16,9 +16,9 @@ use crate::kind::{FieldDef, FieldType, Kind, Power, str_field};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
-/// Whether a path that should be below `within` can lead out of it. A `..` after a name can do so,
-/// because the name may be a symbolic link. A path that names `within` itself must end with a
-/// slash: only a directory may stand there.
+/// Whether a path that should be below `within` can lead out of it. A `..` after a name can lead
+/// out, because the name may be a symbolic link. A path that names `within` itself must end with a
+/// slash: an export must not replace this directory by a file.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {

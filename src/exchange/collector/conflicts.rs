@@ -14,14 +14,15 @@ use crate::ident::HostName;
 use crate::spec::Fields;
 use crate::spec::rule::{Conflict, label};
 
-/// One identity that at least one exporting host may provide on this host.
+/// The winning candidate for one resource identity on this host.
 struct ChosenCandidate {
     collected: Collected,
     target: Option<PathBuf>,
 }
 
-/// Returns the resources that win, and whether some exports are not applied that may have been
-/// applied before. Adds the other exports to `held`. `candidates` are sorted by identity.
+/// Returns the resources that win, and adds the other exports to `held`. The flag is true if a
+/// conflict blocks an export that may have been applied before. `candidates` are sorted by
+/// identity.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -42,8 +43,8 @@ pub(super) fn settle(
     one_per_target(winners, occupied, context.applied, held)
 }
 
-/// The local resource wins. Reports this only if another host exports the resource with different
-/// fields.
+/// Handles candidates with the identity of a local resource, which always wins. Reports a conflict
+/// only if another host exports the resource with different fields.
 fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<HeldExport> {
     let others: Vec<HostName> = group
         .iter()
@@ -95,7 +96,8 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
     }
     match &rule.declared.conflict {
         Conflict::Hold => None,
-        // If two have the same revision, the first host wins, so that all collecting hosts agree.
+        // If two candidates have the same revision, the first host wins, so that all collecting
+        // hosts agree.
         Conflict::Newest => group.iter().rev().max_by_key(|one| one.revision),
         Conflict::Prefer(_) => {
             let globs = rule.preferred.as_ref()?;
@@ -153,7 +155,7 @@ fn differing(group: &[Candidate]) -> String {
 }
 
 /// Allows one resource per target. A local resource always keeps its target. If several collected
-/// resources share a target, only the one that had it before is applied.
+/// resources share a target, only the previous owner of the target is applied.
 fn one_per_target(
     winners: Vec<ChosenCandidate>,
     occupied: &Occupied,

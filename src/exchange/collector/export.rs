@@ -28,8 +28,8 @@ pub(super) struct OfferedExport<'a> {
 
 pub(super) static NO_FIELDS: LazyLock<Fields> = LazyLock::new(Fields::new);
 
-/// All fields of an export for this host if some of them are sealed, or the reason why this host
-/// cannot open them.
+/// Decrypts an export that has sealed fields. Returns all its fields, or the reason why this host
+/// cannot decrypt them.
 pub(super) fn opened(
     export: &Export,
     me: &ThisHost,
@@ -102,7 +102,7 @@ impl OfferedExport<'_> {
     }
 }
 
-/// An export that a rule selected. A conflict can still prevent that it is applied.
+/// An export that a rule selected. A conflict can still prevent it from being applied.
 #[derive(Clone)]
 pub(super) struct Candidate {
     pub(super) id: ResourceId,
@@ -111,7 +111,7 @@ pub(super) struct Candidate {
     pub(super) meta: Arc<Meta>,
     /// The resource that its kind built from the fields.
     pub(super) built: Built,
-    /// The path that it manages. No two resources may have the same one.
+    /// The path that it manages. No two resources may have the same target.
     pub(super) target: Option<PathBuf>,
     /// The directory that its paths must not leave.
     pub(super) within: Option<Arc<Path>>,

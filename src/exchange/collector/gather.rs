@@ -27,7 +27,7 @@ pub(super) fn all(
     for (rule, exports) in context.rules.all.iter().zip(exports) {
         let Rule::Full(rule) = rule else { continue };
         let Some(fields) = &rule.gather else { continue };
-        // After a start, some exports may still be unknown. A resource made from only a part of
+        // After a start, wait until all exports have been read. A resource made from only some of
         // them would be wrong.
         if !context.known.once {
             candidates.extend(hold::last_set(context, rule));

@@ -1,5 +1,6 @@
-//! Keeps the last set of a rule although its exports have changed. This happens if there are too
-//! few or too many exports, if their number drops suddenly, or if the rule waits for more changes.
+//! Keeps the last set of resources that a rule made, although the exports have changed. This
+//! happens if there are too few or too many exports, if their number drops suddenly, or if the rule
+//! waits for more changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,17 +30,17 @@ struct Hold {
     rule: Arc<FullRule>,
     drop: SuddenDrop,
     /// The set that a rule with `wait` applied last. It is `None` until all exports are known, and
-    /// after the program or the site has changed. Without it, the rule does not wait.
+    /// after the program or the site has changed. While it is `None`, the rule does not wait.
     settled: Option<Settled>,
 }
 
-/// Detects a sudden drop in the number of exports. Its cause may be a fault elsewhere, not the
-/// exporting hosts.
+/// Detects a sudden drop in the number of exports. Such a drop may be caused by a fault, and not be
+/// intended by the exporting hosts.
 #[derive(Clone, Default)]
 struct SuddenDrop {
     /// The number of exports when the set was last applied.
     good: usize,
-    /// When the rule stops keeping that set.
+    /// When the rule stops keeping its last set.
     until: Option<Duration>,
     /// An operator has accepted the next set as it is.
     accepted: bool,
@@ -71,8 +72,8 @@ impl Holds {
         })
     }
 
-    /// Forgets the state of all rules that now select other exports. A set that is kept after a
-    /// sudden drop therefore survives other edits of the file.
+    /// Forgets the state of all rules that now select other exports. Other edits of the file do not
+    /// affect a set that is kept after a sudden drop.
     pub(super) fn keep_same(&mut self, rules: &[CollectRule]) {
         let is_same = |before: &FullRule, rule: &CollectRule| match rule {
             CollectRule::Full(rule) => before.takes_as(rule),
@@ -86,7 +87,7 @@ impl Holds {
         self.0.values_mut().for_each(|hold| hold.settled = None);
     }
 
-    /// Accepts the next set of a rule that keeps its last one after a sudden drop.
+    /// Makes the rule accept its next set of exports despite a sudden drop.
     pub(super) fn accept(&mut self, rule: &str) {
         if let Some(hold) = self.0.get_mut(rule).filter(|hold| hold.drop.until.is_some()) {
             hold.drop.accepted = true;
@@ -98,7 +99,7 @@ impl Holds {
         self.0.get(rule).is_some_and(|hold| hold.drop.until.is_some())
     }
 
-    /// When the next rule stops keeping its last set or stops waiting.
+    /// The earliest time at which a rule stops keeping its last set or stops waiting.
     pub(super) fn next_look(&self, now: Duration) -> Option<Duration> {
         let until = self.0.values().filter_map(|hold| hold.drop.until);
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
@@ -140,8 +141,8 @@ impl Holds {
         waiting
     }
 
-    /// Checks the number of exports of each rule, given in `counts`. If a rule does not get what it
-    /// expects, its last set replaces the new one. Returns whether this happened.
+    /// Checks the number of exports of each rule, given in `counts`. If the number violates
+    /// `expect`, the rule keeps its last set. Returns whether any rule was affected.
     pub(super) fn expect(
         &mut self,
         context: &Context<'_>,
@@ -281,7 +282,7 @@ fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> boo
 }
 
 /// Whether the rule in its current form could have made this resource. An earlier rule with the
-/// same ID may have been a different one or may have allowed more.
+/// same ID may have had other settings or more consents.
 pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool {
     let declared = &rule.declared;
     let fits = match &declared.gather {

@@ -57,8 +57,8 @@ impl Judgements {
         let mut known = self.0[between.clone()].iter().cloned().peekable();
         let mut judged = 0;
         let new = exports[head..exports.len() - tail].iter().map(|export| {
-            // Both lists are sorted by address. If they were not, more exports would be judged
-            // again.
+            // Both lists are sorted by address. Unsorted lists would only cause needless calls of
+            // `judge`.
             while known.next_if(|(old, _)| old.address < export.address).is_some() {}
             known.next_if(|(old, _)| Arc::ptr_eq(old, export)).unwrap_or_else(|| {
                 judged += 1;
@@ -87,8 +87,8 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Sorts the verdicts of this number of rules. A rule that waits for more changes keeps its
-    /// earlier exports.
+    /// Groups the verdicts by their result. A rule that waits for more changes keeps its earlier
+    /// exports.
     pub(super) fn of(
         rules: usize,
         judged: &'a [Judged],

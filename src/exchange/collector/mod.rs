@@ -1,11 +1,11 @@
 //! The collector decides which exports become resources of this host. [`Collector::step`] takes the
-//! exports, the rules of the graph file and what is known about the site. It returns the resources,
-//! and a reason for each export that is not applied.
+//! exports, the rules of the graph file and the settings of the site. It returns the resources, and
+//! a reason for each export that is not applied.
 //!
 //! In one step, the collector:
 //! - compiles the rules that have changed
 //! - judges the exports that have changed ([`judgements`])
-//! - keeps the last set of rules that do not trust the new one ([`hold`])
+//! - keeps the last set of a rule if the new set has an unexpected size ([`hold`])
 //! - makes one resource from many exports ([`gather`])
 //! - resolves conflicts ([`conflicts`])
 //! - removes resources that no host exports any more ([`removal`])
@@ -65,8 +65,8 @@ pub struct Input<'a> {
     pub exports: &'a [Arc<Export>],
     /// Whether `exports` contains everything that the rules select from.
     pub known: KnownExports,
-    /// The collected resources that this host applies now. If exporting hosts conflict, these stay
-    /// as they are.
+    /// The collected resources that this host applies now. If exporting hosts conflict, these
+    /// resources stay unchanged.
     pub applied: &'a [Collected],
     /// Resources that were removed since the previous step because no host exports them any more.
     pub removed: &'a [ResourceId],
@@ -87,12 +87,12 @@ impl<'a> Input<'a> {
     }
 }
 
-/// How many of the exports that the rules select from are known.
+/// Whether this host knows all exports that the rules select from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownExports {
-    /// All of them are known now. A missing export was therefore withdrawn.
+    /// All exports are known now. A missing export was therefore withdrawn.
     pub now: bool,
-    /// All of them have been read at least once, perhaps in an earlier run of the agent.
+    /// All exports have been read at least once, perhaps in an earlier run of the agent.
     pub once: bool,
 }
 
@@ -110,7 +110,7 @@ pub struct Collector {
     program: Weak<Program>,
     /// The host and the site in the last step.
     place: Option<(ThisHost, Arc<Site>)>,
-    /// The part of the program that applies on this host, if that is not all of it.
+    /// The part of the program that applies on this host. `None` if the whole program applies.
     program_here: Option<Arc<Program>>,
     rules: Arc<Rules>,
     judgements: Judgements,
@@ -122,8 +122,8 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector that also removes the resources in `pending_removals`, which earlier
-    /// agent runs created, when no host exports them any more.
+    /// Creates a collector. `pending_removals` are resources that earlier agent runs created. The
+    /// collector removes them when no host exports them any more.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -189,7 +189,8 @@ impl Collector {
             return;
         }
         if !(same_program && same_host) {
-            // A weak pointer: an edit can then change the program in place if nothing else uses it.
+            // Keep only a weak pointer, so that an edit can change the program in place if it has
+            // no other owner.
             self.program = Arc::downgrade(program);
             self.program_here = match program.on_host(me) {
                 Cow::Borrowed(_) => None,

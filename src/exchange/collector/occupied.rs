@@ -27,8 +27,8 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// All objects that a resource with these fields manages. `built` is what its kind built from
-    /// them, if it did.
+    /// All objects that a resource with these fields manages. `built` is the resource that the kind
+    /// built from the fields, if any.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {

@@ -1,5 +1,6 @@
 //! The edges of collect rules. They order the resources of a rule before or after other resources.
-//! If an edge of a rule would close a cycle, the rule makes no resources, and all others still run.
+//! If an edge of a rule would close a cycle, the rule makes no resources. All other resources still
+//! run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,8 +90,8 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
     edges
 }
 
-/// The number of edges that the rule would add. It is a product of two numbers of resources, and
-/// the exporting hosts decide both.
+/// The number of edges that the rule would add. It is the product of the resource counts at both
+/// ends, and exporting hosts can influence both counts.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
     made_by(&rule.id, resources).len().saturating_mul(others)

@@ -95,8 +95,8 @@ pub struct HeldExport {
 }
 
 impl HeldExport {
-    /// Whether the resource may have been applied here earlier and is still exported. It must not
-    /// be removed then.
+    /// Whether the resource may have been applied here earlier and is still exported. Such a
+    /// resource must not be removed.
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
@@ -137,14 +137,16 @@ pub struct Collection {
     pub edges: Vec<EdgeSpec>,
     /// The exports that are not applied, sorted by identity.
     pub held: Vec<HeldExport>,
-    /// All messages without duplicates, sorted: those of `held` and the warnings about rules.
+    /// All messages without duplicates, sorted: the messages in `held` and the warnings about
+    /// rules.
     pub messages: Vec<String>,
     /// Some exports are neither applied nor withdrawn. Resources made from them earlier must not
     /// change.
     pub is_withheld: bool,
     /// A rule waits for more changes before it applies the current ones.
     pub is_waiting: bool,
-    /// When the next step is due even if nothing changes, on the clock of the steps.
+    /// When the next step is due even if nothing changes. It uses the same clock as the `now`
+    /// argument of a step.
     pub next_look: Option<Duration>,
     /// The resources that the next agent run must remove if no host exports them by then.
     pub pending_removals: Vec<Collected>,

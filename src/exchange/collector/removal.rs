@@ -1,6 +1,6 @@
 //! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
-//! resource, the agent applies its opposite once. This includes resources that an earlier agent run
-//! created.
+//! resource, the agent applies its opposite once. The agent also removes resources that an earlier
+//! agent run created.
 //!
 //! A resource is not removed in these cases: not all exports are known, its export may exist but is
 //! not applied, another resource on this host manages the same object, or the rule would not
@@ -23,9 +23,9 @@ use crate::kind::{self, Kind};
 use crate::spec::rule::{Consent, Gone};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// Adds the opposites of resources that the rules made before, would not make now, and should
-/// remove. `resources` must be sorted by identity and stays sorted. `pending` holds resources of
-/// earlier agent runs. Those that need no removal any more are taken out of it.
+/// Adds the opposite of each resource that a rule with `gone: remove` no longer makes. `resources`
+/// must be sorted by identity and stays sorted. `pending` holds resources of earlier agent runs.
+/// Resources that no longer need a removal are deleted from `pending`.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -68,8 +68,8 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
     rules.full().filter(|rule| removes(&rule.declared))
 }
 
-/// The removal of a resource that this agent run created, or the resource itself while it must
-/// stay.
+/// Returns the opposite of a resource that this agent run created. While the resource must stay,
+/// returns the resource itself.
 fn of_this_run(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -85,8 +85,8 @@ fn of_this_run(
     }
 }
 
-/// The resources in `pending` that must be removed now. Once all exports are known, those that need
-/// no removal any more are taken out of `pending`.
+/// The resources in `pending` that must be removed now. Once all exports are known, resources that
+/// no longer need a removal are deleted from `pending`.
 fn of_earlier_runs(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -106,7 +106,7 @@ fn of_earlier_runs(
         let Some((rule, kind)) = found.filter(|_| !there.contains(&one.id)) else {
             return stays;
         };
-        // This agent run created or removes the resource, so it is not handled here.
+        // Skip a resource that the current agent run has created or is removing.
         if applied.contains(&one.id) {
             return true;
         }
@@ -130,14 +130,14 @@ fn opposite(one: &Collected, fields: Fields) -> Collected {
 }
 
 enum Removal {
-    /// The collector stops managing it and never removes it.
+    /// The collector stops managing the resource and never removes it.
     Forgotten,
-    /// It stays unchanged until more is known.
+    /// The resource stays unchanged until more is known.
     Stays,
     Goes,
 }
 
-/// Decides about a resource that its rule made before and would not make now.
+/// Decides whether to remove a resource that its rule no longer makes.
 fn removal(
     kind: &Kind,
     context: &Context<'_>,
@@ -159,8 +159,8 @@ fn removal(
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
-            // This export may belong to the resource, even if its name here is unknown. The missing
-            // consent or key is no reason to remove the resource.
+            // The resource may come from this export, whose name on this host can be unknown. Do
+            // not remove the resource only because a consent or a key is missing.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
             // The export is not meant for this host any more.
             ReasonCode::Xc14 => {}
@@ -248,7 +248,7 @@ pub fn read_removals(bytes: &[u8]) -> Option<Vec<Collected>> {
         Some(Collected {
             id: ResourceId::new(one.kind, one.name),
             fields: values(one.fields).ok()?,
-            // The rule provides these when the resource is removed.
+            // The rule provides `meta` and `within` when the resource is removed.
             meta: Default::default(),
             within: None,
             from: from.collect::<Option<_>>()?,

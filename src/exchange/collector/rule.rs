@@ -102,7 +102,7 @@ impl CompiledRule {
                 let text = format!("{} leads outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // If the rule sets the path itself, the export may set its owner.
+            // If the rule sets the path itself, the export may set the owner of the file.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
@@ -116,8 +116,8 @@ impl CompiledRule {
 /// The fields that contain the path of a resource, for all kinds that have one.
 const PLACES: [&str; 2] = ["path", "file"];
 
-/// The directory that paths must stay in. The rule names it, or it follows from the path that the
-/// rule sets.
+/// The directory that paths must stay in. If the rule names no directory, it is derived from the
+/// path that the rule sets.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));
@@ -127,7 +127,7 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// Fields with which an exporting host could still move a resource whose path the rule sets.
+/// Fields with which an exporting host could override the path that the rule sets.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
         [place, others @ ..] if set.contains_key(*place) => {
@@ -203,7 +203,7 @@ impl FieldTemplate {
     }
 
     /// Like [`FieldTemplate::value`], for templates that may use sealed values. Errors do not
-    /// reveal these.
+    /// reveal the sealed values.
     pub(super) fn value_of(
         &self,
         kind: &Kind,

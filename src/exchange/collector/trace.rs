@@ -1,5 +1,5 @@
 //! Explains the result for each export in words, for `quorate collect explain`. The collector
-//! itself records the explanation, so that it always matches the result.
+//! itself records the explanation, so that the explanation always matches the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -150,9 +150,9 @@ pub fn text(all: &[Explained], in_full: bool) -> String {
 pub(super) struct Trace {
     /// A label and a text for each step, in order.
     lines: Vec<(String, String)>,
-    /// The first rule that did not select it, and the condition that failed.
+    /// The first rule that did not select the export, and the condition that failed.
     pub(super) nearest: Option<(String, String)>,
-    /// Whether a rule selected it.
+    /// Whether a rule selected the export.
     pub(super) claimed: bool,
 }
 
@@ -188,7 +188,7 @@ pub(super) fn policy_rule(number: usize, policy: &Policy) -> String {
     format!("rule {number}: {hosts} {verb} {kinds}{names}{channels}")
 }
 
-/// Why an export is for this host.
+/// Explains why the `to` of an export includes this host.
 pub(super) fn to_us(to: &HostSelector, me: &ThisHost) -> String {
     match to {
         all if all.is_everybody() => "everybody".to_owned(),

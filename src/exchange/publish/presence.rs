@@ -1,5 +1,5 @@
-//! Decides whether this agent may publish under the name of its host. It never replaces another
-//! live agent: two agents with one name would overwrite each other's exports forever.
+//! Decides whether this agent may publish under the name of its host. An agent never replaces
+//! another live agent: two agents with one name would overwrite each other's exports forever.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
@@ -40,7 +40,8 @@ pub enum Rival {
 /// The state of this host's presence record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
-    /// It belongs to this process, or to an earlier one that this process continues.
+    /// The record belongs to this process, or to an earlier process whose session this process
+    /// continues.
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,
@@ -49,12 +50,12 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// No agent holds it, or no agent keeps it alive.
+    /// No agent holds the record, or no agent keeps it alive.
     Free {
         /// The revision of the key that has to be replaced, if there is one.
         replaces: Option<i64>,
     },
-    /// Another agent holds it. Publish nothing until that agent has gone.
+    /// Another agent holds the record. Publish nothing until that agent has gone.
     Taken {
         /// The other agent.
         by: Rival,

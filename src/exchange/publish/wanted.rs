@@ -39,7 +39,8 @@ pub struct WantedExport {
     pub awaits: Option<ResourceId>,
 }
 
-/// Whether fields of an export are sealed for certain hosts, and the progress of that.
+/// Whether fields of an export are sealed for certain hosts, and whether they are already
+/// encrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sealing {
     /// Every host can read all fields.

@@ -24,8 +24,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// The writer and the time, as one text for a record. Agents that do not know the time part
-    /// read all of it as the session.
+    /// The session and the time as `SESSION@TIME`, for a record. Older agents read the whole text
+    /// as the session.
     pub fn stamp(&self) -> String {
         match self.at {
             Some(at) => format!("{}@{at}", self.session),
@@ -44,8 +44,8 @@ pub struct Publisher {
     pub run: String,
     /// The ID of the session that wrote it. Exports are live while the presence has the same ID.
     pub session: String,
-    /// The generation of the complete set. Records with a higher one belong to a set that is still
-    /// being written.
+    /// The generation of the complete set. Records with a higher generation belong to a set that is
+    /// still being written.
     #[serde(rename = "gen")]
     pub generation: u64,
     /// The number of records in the set.
@@ -65,7 +65,7 @@ pub struct Presence {
     v: u64,
     /// The ID of the state directory of its agent.
     pub instance: String,
-    /// The session that it continues.
+    /// The session that the agent continues.
     pub session: String,
     /// The version of the agent.
     pub version: String,

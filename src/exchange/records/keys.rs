@@ -31,7 +31,7 @@ pub enum Key {
     Publisher(HostName),
     /// The presence of a host.
     Presence(HostName),
-    /// Keeps exports of a host alive for this number of seconds after it has gone.
+    /// Keeps exports of a host alive for this number of seconds after the host has gone.
     Lifetime(HostName, u64),
     /// An operator's record about a host.
     Host(HostName),
@@ -68,7 +68,7 @@ pub fn host_info(host: &HostName) -> String {
     format!("{PREFIX}{HOST}/{}", encode_segment(host.as_str()))
 }
 
-/// The key that exists for this number of seconds longer than its host is present.
+/// The key that expires this number of seconds after the host was last present.
 pub fn lifetime(host: &HostName, seconds: u64) -> String {
     format!("{}/{}", presence(host), Life::For(seconds))
 }
@@ -84,15 +84,16 @@ pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))
 }
 
-/// The digest of the body and the number of the piece that a key of `from` stands for.
+/// Parses the key of a body piece of the host `from`. Returns the digest of the body and the number
+/// of the piece.
 pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
     let (digits, number) = key.strip_prefix(&bodies_prefix(from))?.split_once('/')?;
     let found = (format!("sha256:{}", decode_segment(digits)?), number.parse().ok()?);
     (chunk(from, &found.0, found.1) == key).then_some(found)
 }
 
-/// The common prefix of records and publishers. With it, a client can read both in the order in
-/// which they were written. It also covers bodies.
+/// The common prefix of records and publishers. A client that watches this prefix receives both in
+/// the order in which they were written. The prefix also covers bodies.
 pub fn exports_prefix() -> String {
     format!("{PREFIX}{RECORD}")
 }
@@ -134,17 +135,17 @@ pub fn convergence_of(key: &str) -> Option<HostName> {
     host(key.strip_prefix(PREFIX)?.strip_prefix(CONVERGENCE)?.strip_prefix('/')?)
 }
 
-/// The prefix of the public keys for sealing of all hosts.
+/// The prefix under which all hosts publish their public keys for sealing.
 pub fn seal_keys_prefix() -> String {
     format!("{PREFIX}{SEAL}/")
 }
 
-/// The key under which a host publishes its public key for sealing.
+/// The store key under which a host publishes its public key for sealing.
 pub fn seal_key(host: &HostName) -> String {
     format!("{PREFIX}{SEAL}/{}", encode_segment(host.as_str()))
 }
 
-/// The host whose public key for sealing has this key.
+/// The host whose public key is stored under this store key.
 pub fn seal_key_of(key: &str) -> Option<HostName> {
     let found = host(key.strip_prefix(&seal_keys_prefix())?)?;
     (seal_key(&found) == key).then_some(found)

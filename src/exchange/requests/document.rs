@@ -108,7 +108,7 @@ impl From<Listed> for Document {
 /// The state of a record that other hosts may collect.
 const LIVE: &str = "live";
 
-/// Reads such a document, or a printed list of exports.
+/// Reads an exports document, or a printed list of exports.
 pub fn parse(text: &str) -> Result<ExportsDocument, String> {
     // Some editors write a byte order mark at the start.
     let text = text.trim_start_matches('\u{feff}');
@@ -155,7 +155,7 @@ fn host(name: &str) -> Result<HostName, String> {
     HostName::parse(name).map_err(|why| format!("the host `{name}`: {why}"))
 }
 
-/// Writes these exports as such a document.
+/// Writes these exports as an exports document.
 pub fn write(exports: &[Arc<Export>]) -> String {
     let one = |export: &Arc<Export>| {
         let fields = export.content.open().map(json_fields).unwrap_or_default();
@@ -167,7 +167,8 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // The document contains no host labels. To be safe, nobody may collect such an export.
+            // The document contains no host labels. To be safe, write an export that selects hosts
+            // by label as an export for no host.
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;
@@ -213,7 +214,7 @@ mod tests {
              "fields":{"path":"/a","recurse":true,"fragments":["x"]}},
             {"from":"web2","kind":"file","name":"a","channel":"c","revision":7,"to":[],
              "life":"session","state":"gone","bytes":9,"proved":false}]}}"#;
-        assert_eq!(parse(listed).unwrap(), first, "what is gone is not exported");
+        assert_eq!(parse(listed).unwrap(), first, "expired records are omitted");
         for (wrong, why) in [
             ("{\"v\":2,\"exports\":[]}", "version 2"),
             ("{\"v\":1,\"exports\":[],\"hots\":{}}", "unknown field `hots`"),

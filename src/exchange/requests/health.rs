@@ -1,13 +1,14 @@
 //! Whether a message about exports means that the health of an agent is degraded. Only the code at
 //! the start of the message counts. These codes are part of the interface.
 
-/// Whether the message reports a missing resource: an export that is not applied, or one of this
-/// host that is not published. Exports that a policy or a rule excludes do not count as missing.
+/// Whether the message reports a missing resource: an export that is not applied, or an export of
+/// this host that is not published. Exports that a policy or a rule excludes do not count as
+/// missing.
 pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {
         "XC02" | "XC11" | "XC12" | "XC13" => false,
-        // Among messages about the policy, only one about an unreadable policy counts.
+        // The only policy message that degrades the health is about an unreadable policy.
         "XC14" => text.starts_with("exports:"),
         _ => ["XC", "XE"].iter().any(|kind| {
             let number = code.strip_prefix(kind);

@@ -26,7 +26,7 @@ use crate::store::{PREFIX, Snapshot};
 pub struct Row {
     /// The host that exports it.
     pub from: String,
-    /// The routing scope.
+    /// The channel that the export is published in.
     pub channel: String,
     /// Its kind.
     pub kind: String,
@@ -34,7 +34,7 @@ pub struct Row {
     pub name: String,
     /// The hosts that may collect it.
     pub to: Vec<String>,
-    /// `session` or `permanent`.
+    /// `session`, `permanent` or a duration.
     pub life: String,
     /// `live`, `gone` with its host, `decommissioned`, `denied` by the policy, or `unreadable`.
     pub state: String,
@@ -43,8 +43,8 @@ pub struct Row {
     pub why: Option<String>,
     /// The revision of its last change.
     pub revision: i64,
-    /// The time of that change, in seconds since 1970 by its host's clock, if the record contains
-    /// it.
+    /// The time of the last change, in seconds since 1970 by the clock of its host. `None` if the
+    /// record contains no time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
     /// Its size in the store.
@@ -75,13 +75,13 @@ pub struct StoredSite {
     pub hosts: Snapshot,
     /// The policy, if there is one.
     pub policy: Snapshot,
-    /// The public keys for sealing of all hosts.
+    /// The public keys of all hosts, used for sealing.
     pub keys: Snapshot,
     /// The store has verified the writer of each record since this revision.
     pub proved: Option<i64>,
 }
 
-/// The prefixes of the parts of [`StoredSite`], in the same order. The first one selects only
+/// The prefixes of the parts of [`StoredSite`], in the same order. The first prefix selects only
 /// records of this channel and kind.
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
@@ -107,8 +107,8 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// Hosts that keep exports alive for this number of seconds after they have gone, while that
-    /// time has not passed.
+    /// The lifetimes that have not expired yet. Each entry is a host and the number of seconds by
+    /// which its exports outlive it.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }
@@ -323,7 +323,7 @@ mod tests {
         let sealable = |parts: &StoredSite| hosts(parts).iter().filter(|one| one.sealable).count();
         assert_eq!(sealable(&parts), 1);
         parts.keys.entries[0].revision = 40;
-        assert_eq!(sealable(&parts), 0, "written before the store knew who writes");
+        assert_eq!(sealable(&parts), 0, "written before authentication was enabled");
     }
 
     fn parts() -> StoredSite {

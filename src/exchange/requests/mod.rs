@@ -1,5 +1,5 @@
-//! The requests about a site that an agent answers on its socket, and their answers. New versions
-//! only add fields.
+//! Requests about the site, which an agent receives on its socket, and the answers to them. New
+//! versions only add fields.
 
 pub mod document;
 pub mod health;
@@ -33,7 +33,7 @@ pub enum Request {
     Decommission {
         /// Its name.
         host: String,
-        /// Whether to undo this instead.
+        /// Whether to undo the decommissioning instead.
         undo: bool,
     },
     /// Shows the export policy.
@@ -70,7 +70,7 @@ pub enum Request {
     },
 }
 
-/// How long the agent may take to answer. Large stores need more time.
+/// How long the agent may take to answer. The limit is high because large stores are slow to read.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// An answer.
@@ -119,7 +119,7 @@ pub struct PolicyView {
     pub revision: i64,
     /// The policy in the format of the store, or `None` if there is none.
     pub policy: Option<Json>,
-    /// Why it cannot be read.
+    /// Why the policy cannot be read.
     pub unreadable: Option<String>,
 }
 

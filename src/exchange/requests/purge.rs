@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(unchanged, Compare::Revision(keys::publisher(&host()), 7));
         let deleted = gone.iter().map(|key| Change::Delete { key: (*key).to_owned() });
         roster.apply(deleted.collect());
-        assert!(!roster.is_complete(&host()), "the sums are those of before");
+        assert!(!roster.is_complete(&host()), "the checksums are outdated");
         roster.apply(entries(vec![op]).into_iter().map(Change::Put).collect());
         assert!(roster.is_complete(&host()));
         let gone: BTreeSet<&str> = keys.iter().map(String::as_str).collect();

@@ -1,5 +1,5 @@
-//! Large fields, which are stored beside their record. This module knows which of them this host
-//! needs, and keeps those that it has fetched while a record refers to them.
+//! Bodies: large fields that are stored beside their record. This module tracks which bodies this
+//! host needs. It keeps a fetched body as long as a record refers to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

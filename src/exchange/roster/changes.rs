@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::exchange::{Address, Export, Exports};
 
-/// From this number of changes on, the list is built again.
+/// With this many changes or more, the whole list is rebuilt.
 const MANY: usize = 64;
 
 /// The places where the list may be out of date.

@@ -54,24 +54,26 @@ pub(super) struct Host {
     totals: BTreeMap<String, Total>,
     /// The number of records in each generation.
     generations: BTreeMap<u64, usize>,
-    /// Addresses whose record may differ from the one in the settled set.
+    /// Addresses whose record may differ from the last complete set.
     dirty: BTreeSet<Address>,
     /// The last complete set.
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
-    /// The durations for which the host keeps exports alive after it has gone, with their leases.
+    /// The durations for which the host keeps exports alive after it has stopped, with their
+    /// leases.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether an operator has set anything for this host.
     pub(super) informed: bool,
     pub(super) decommissioned: bool,
-    /// Whether its records are accepted as they are until one of them changes.
+    /// Whether the host's records are accepted even if they are incomplete. This ends when a record
+    /// changes.
     pub(super) accepted: bool,
     /// Whether its records match the checksums of its publisher, in all topics that are followed.
     pub(super) whole: bool,
-    /// The conditions under which the settled exports were last shown.
+    /// The conditions that last decided which exports of the complete set are live.
     shown: Shown,
-    /// The part of this host that is included in the sum over all hosts.
+    /// The contribution of this host that the checksum over all hosts currently includes.
     pub(super) counted: Option<Sum>,
 }
 
@@ -132,7 +134,7 @@ impl Host {
         }
     }
 
-    /// Drops settled exports in all other topics.
+    /// Drops all exports outside these topics from the last complete set.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));
@@ -203,7 +205,8 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// The part of this host in the sum over all hosts, once it has a publisher record.
+    /// The contribution of this host to the checksum over all hosts. `None` without a publisher
+    /// record.
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
         let live = self.session_is_live() && !self.decommissioned;

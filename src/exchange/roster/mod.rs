@@ -1,5 +1,5 @@
-//! The roster turns changes of the store into the list of live exports. Its work depends on the
-//! change, not on the number of exports.
+//! The roster turns changes of the store into the list of live exports. The cost of an update
+//! depends on the size of the change, not on the number of exports.
 //!
 //! The exports of a host change only as a complete set. The previous set stays until the new
 //! records match the checksums of the publisher, in all topics that are followed. Exports with the
@@ -39,7 +39,7 @@ pub struct Present {
     pub lease: Option<LeaseId>,
 }
 
-/// All data in the store about exports, and the live exports among them.
+/// All data in the store about exports, and the live exports derived from this data.
 #[derive(Debug, Default)]
 pub struct Roster {
     hosts: BTreeMap<HostName, Host>,

@@ -73,7 +73,7 @@ fn session_exports_are_live_while_host_is_present() {
 fn records_of_earlier_session_wait_for_their_publisher() {
     let mut roster = Roster::default();
     roster.apply(session(1, &["old"]));
-    assert!(!roster.apply(vec![put(presence("h1", "next"))]), "it has not said its set yet");
+    assert!(!roster.apply(vec![put(presence("h1", "next"))]), "its set is not published yet");
     let changes = vec![
         put(publisher("h1", "next", 2)),
         put(record("h1", "new", 2, Life::Session)),
@@ -103,7 +103,11 @@ fn incomplete_set_keeps_previous_one() {
     assert_eq!(names(&roster), ["h1:b", "h1:c"]);
     roster.apply(vec![put(record("h1", "d", 3, Life::Session))]);
     assert!(roster.apply(vec![Change::Delete { key: keys::presence(&host("h1")) }]));
-    assert_eq!(names(&roster), [""; 0], "a host that dies amid a publication is gone all the same");
+    assert_eq!(
+        names(&roster),
+        [""; 0],
+        "exports expire even if their host dies while it publishes"
+    );
 }
 
 #[test]
@@ -234,7 +238,8 @@ proptest! {
         let mut read = Roster::default();
         read.replace("", snapshot);
         prop_assert_eq!(settled(&played), settled(&read));
-        // The roster updates these with each change and does not compute them again.
+        // The roster updates these values incrementally, so compare them with a roster that read
+        // everything at once.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
         prop_assert!(played.incomplete().eq(read.incomplete()));
@@ -259,7 +264,8 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Update the list only after some of the changes, so that it handles several at once.
+            // Update the list only after some of the changes, so that one update covers several
+            // changes.
             if at % 2 == 0 {
                 roster.catch_up(&mut list);
                 prop_assert_eq!(&list, &roster.exports());
@@ -289,7 +295,10 @@ fn set_with_wrong_sum_keeps_previous_one() {
     assert_eq!(names(&roster), [""; 0]);
     assert!(roster.apply(vec![one("b")]));
     assert_eq!(names(&roster), ["h1:a", "h1:b"]);
-    assert!(!roster.apply(vec![put(summed("h1", 1, &["b", "c"]))]), "what closes it came first");
+    assert!(
+        !roster.apply(vec![put(summed("h1", 1, &["b", "c"]))]),
+        "the publisher record came first"
+    );
     assert!(!roster.apply(vec![one("c")]));
     assert!(roster.apply(vec![Change::Delete { key: keys::record(&address("h1", "a")) }]));
     assert_eq!(names(&roster), ["h1:b", "h1:c"]);

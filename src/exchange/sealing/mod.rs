@@ -3,8 +3,8 @@
 //!
 //! Sealing the same fields for the same keys gives the same bytes, so that an unchanged export is
 //! not written again. A seal is bound to its address and to all other content of its record. It
-//! cannot be opened after it was copied into another record or next to another path. Nothing is
-//! sealed for a host whose key is unknown.
+//! cannot be opened if it was copied into another record, or if the path in the record was changed.
+//! Nothing is sealed for a host whose key is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +27,7 @@ use crate::store::{Change, Entry, Snapshot};
 
 /// The first part of the context that each seal is bound to.
 const PURPOSE: &str = "quorate sealed fields 1";
-/// The length of sealed data is padded to a multiple of this, so that it does not reveal the length
-/// of a password.
+/// Sealed data is padded to a multiple of this many bytes, to hide the length of a password.
 const PAD: usize = 256;
 /// The format version of published keys.
 const VERSION: u64 = 1;
@@ -64,8 +63,8 @@ impl Keys {
         keys
     }
 
-    /// Keeps only the key of this host. Its prefix also matches hosts whose names start with the
-    /// same text.
+    /// Keeps only the key of this host. A read by prefix also returns hosts whose names start with
+    /// the same text.
     #[must_use]
     pub fn only(mut self, host: &HostName) -> Self {
         self.0.retain(|name, _| name == host);
@@ -203,8 +202,8 @@ fn bound(address: &Address, open: &Fields, names: &BTreeSet<String>, about: Abou
         .expect("texts are JSON")
 }
 
-/// All fields of an export with sealed fields, opened for this host, or the reason why it cannot
-/// open them.
+/// Decrypts the sealed fields of an export for this host. Returns all fields, or the reason why the
+/// host cannot decrypt them.
 pub fn open(
     export: &Export,
     sealed: &Sealed,

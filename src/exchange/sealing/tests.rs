@@ -144,7 +144,7 @@ fn sealed_text_is_not_in_published_record() {
 fn sealed_export_is_ignored_without_matching_key() {
     let waits = |to: &[&str]| match sealed(&wanted(to)) {
         WantedExport { sealing: Sealing::Waits(why), fields, .. } => {
-            assert!(!fields.contains_key("content"), "nothing open is left of it");
+            assert!(!fields.contains_key("content"), "no plain text is left");
             why
         }
         other => panic!("{other:?}"),

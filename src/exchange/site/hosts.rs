@@ -145,7 +145,7 @@ impl Site {
     }
 }
 
-/// The records that a [`Site`] is made from, updated with the store.
+/// The records that a [`Site`] is made from, kept up to date with the store.
 #[derive(Debug, Default)]
 pub struct SiteRecords {
     entries: BTreeMap<String, Entry>,
@@ -153,8 +153,8 @@ pub struct SiteRecords {
     policy: bool,
 }
 
-/// The stored copy of these records, for a start without the store. Each has a key, a value and a
-/// revision.
+/// A copy of the site records on disk, for a start without the store. Each record has a key, a
+/// value and a revision.
 #[derive(Serialize, Deserialize)]
 struct CachedSite {
     v: u64,
@@ -168,8 +168,8 @@ impl SiteRecords {
             return None;
         }
         let entry = |entry: &Entry| {
-            // A value that is not text is not a valid record. It stays invalid when it is stored as
-            // text.
+            // The lossy conversion is safe: a value that is not UTF-8 is an invalid record, and
+            // stays invalid.
             let value = String::from_utf8_lossy(&entry.value).into_owned();
             (entry.key.clone(), value, entry.revision)
         };
@@ -264,7 +264,7 @@ mod tests {
         let host = HostName::parse("web1").unwrap();
         assert!(grants.complete && grants.policy == Policy::Absent);
         assert_eq!(grants.labels(&host)["role"], "web");
-        assert_eq!(grants.hosts.len(), 1, "what cannot be read says nothing");
+        assert_eq!(grants.hosts.len(), 1, "an unreadable record has no effect");
         known.apply(vec![
             Change::Put(entry(policy::key(), b"?")),
             Change::Delete { key: host_key(&host) },

@@ -50,7 +50,7 @@ fn rule_decides_which_exporter_wins() {
     let newest = files(exports(), &["conflict: newest"]).run();
     assert_eq!((content(&newest), &newest.messages), (vec!["1"], &Vec::new()));
     let both = files(exports(), &["rule: motd, conflict: {prefer: [\"web*\"]}"]).run();
-    assert_eq!(both.messages, [WANTED], "two that are preferred alike");
+    assert_eq!(both.messages, [WANTED], "two hosts have the same preference");
     let none = files(exports(), &["rule: motd, conflict: {prefer: [\"db*\"]}"]).run();
     assert_eq!(none.messages, [WANTED]);
 }

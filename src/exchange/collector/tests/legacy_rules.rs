@@ -276,12 +276,12 @@ fn legacy_rule_holds_conflicting_exports() {
     let before = collect(&[motd("web1", "one")], &[plain("file")]).resources;
     let me = host("lb1");
     let kept = run(&exports, &[plain("file")], &me, &Program::default(), &before);
-    assert_eq!(ids(&kept), ["file[/tmp/x]", "file[motd]"], "what was applied stays");
+    assert_eq!(ids(&kept), ["file[/tmp/x]", "file[motd]"], "the applied resource stays");
     assert_eq!(kept.resources[1], before[0]);
     assert_eq!(kept.messages, wanted);
     let gone = [motd("web2", "two"), motd("web3", "three")];
     let none = run(&gone, &[plain("file")], &me, &Program::default(), &before);
-    assert!(none.resources.is_empty(), "nobody says any more what was applied");
+    assert!(none.resources.is_empty(), "no host exports the applied version any more");
 }
 
 #[test]
@@ -296,7 +296,11 @@ fn legacy_rule_lets_local_resource_win() {
     assert!(collection.resources.is_empty());
     assert_eq!(collection.messages, ["XC02 file[motd]: local resource wins over web1"]);
     let equal = run(&exports[1..], &[plain("file")], &me, &local, &[]);
-    assert_eq!((equal.resources, equal.messages), (vec![], vec![]), "equal ones need no word");
+    assert_eq!(
+        (equal.resources, equal.messages),
+        (vec![], vec![]),
+        "equal resources cause no message"
+    );
 }
 
 #[test]

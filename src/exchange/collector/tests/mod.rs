@@ -86,7 +86,7 @@ struct Try {
     proved: Option<i64>,
 }
 
-/// Reads a valid file with this content after its name.
+/// Reads a valid graph file in which `rest` follows the name of the graph.
 fn program(rest: &str) -> Program {
     let (program, found) = yaml::parse(&format!("graph: site\n{rest}"));
     program.unwrap_or_else(|| panic!("{rest}: {found:?}"))
@@ -95,7 +95,7 @@ fn program(rest: &str) -> Program {
 /// The messages about an invalid file.
 fn mistakes(rest: &str) -> Vec<String> {
     let (program, found) = yaml::parse(&format!("graph: site\n{rest}"));
-    assert!(program.is_none(), "{rest} was taken");
+    assert!(program.is_none(), "{rest} was accepted");
     found.into_iter().filter(|one| one.is_error()).map(|one| one.message).collect()
 }
 
@@ -125,13 +125,13 @@ impl Try {
         Arc::new(Site { complete: true, hosts, policy, proved: self.proved })
     }
 
-    /// The result of the first step if these are all exports.
+    /// The result of the first step when all exports are known.
     fn run(&self) -> Collection {
         let exports: Vec<Arc<Export>> = self.exports.iter().cloned().map(Arc::new).collect();
         self.step(&mut Collector::default(), 0, &exports)
     }
 
-    /// Runs one step at this time, if these are all exports.
+    /// Runs one step at this time. The list of exports counts as complete.
     fn step(&self, collector: &mut Collector, millis: u64, exports: &[Arc<Export>]) -> Collection {
         let site = self.site();
         let known = KnownExports { now: true, once: true };

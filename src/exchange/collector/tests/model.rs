@@ -1,5 +1,5 @@
 //! A second, independent model of the paths in mgmt's rules. For thousands of random exports and
-//! rules, both must give the same result.
+//! rules, the model and the collector must give the same result.
 
 use std::collections::BTreeMap;
 

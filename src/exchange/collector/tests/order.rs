@@ -120,12 +120,12 @@ fn frozen_resource_stays_after_withdrawal() {
     assert_eq!(site.run().resources, site.previous);
     site.exports.push(file("web2", "other", "/etc/a"));
     let found = site.run();
-    assert_eq!(ids(&found), ["file[a]"], "what is frozen keeps its target");
+    assert_eq!(ids(&found), ["file[a]"], "a frozen resource keeps its target");
     assert_eq!(found.messages, ["XC03 file[a], file[other]: same path /etc/a; no change applied"]);
     let mut site = files(vec![file("web1", "a", "/etc/a")], &["rule: r"]);
     site.previous = site.run().resources;
     site.exports.clear();
-    assert!(site.run().resources.is_empty(), "and is forgotten otherwise");
+    assert!(site.run().resources.is_empty(), "without freeze, it is forgotten");
 }
 
 const UP: &str = "{kind: file, name: up, path: /srv/up, \
@@ -243,12 +243,12 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
         (found.resources.len(), found.messages, until, collector.holds("r"))
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
-    assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "half of them is permitted");
+    assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
     let wanted =
         "XC08 rule r: found 1 export, expected a drop of at most 50 % from 5; keeping the last 5";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
-    assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "it was held for a minute");
+    assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");
     assert_eq!(step(10, 63, &["r".into()]).0, 10, "there is nothing to accept");
     assert_eq!(step(0, 64, &["s".into()]).0, 10);
     assert_eq!(step(0, 65, &["r".into()]), (0, vec![], None, false), "a person has accepted it");

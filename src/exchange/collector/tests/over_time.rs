@@ -71,15 +71,15 @@ impl Agent {
 fn waiting_rule_applies_changes_after_quiet_time() {
     let mut agent = Agent::new("rule: r, wait: {quiet: 300ms, max: 1s}");
     agent.hears(&[("a", "/a")]);
-    assert_eq!(ids(&agent.at(0)), ["file[a]"], "the first complete set is taken at once");
+    assert_eq!(ids(&agent.at(0)), ["file[a]"], "the first complete set is applied at once");
     assert!(!agent.last.is_waiting);
     agent.hears(&[("a", "/a"), ("b", "/b")]);
     assert_eq!(ids(&agent.at(100)), ["file[a]"]);
     assert_eq!((agent.next(), agent.last.is_waiting), (Some(400), true));
     agent.hears(&[("b", "/b")]);
-    assert_eq!(ids(&agent.at(350)), ["file[a]"], "what is withdrawn waits, too");
-    assert_eq!(agent.next(), Some(650), "and everything waits for it");
-    assert_eq!(ids(&agent.at(649)), ["file[a]"], "looked at for another reason");
+    assert_eq!(ids(&agent.at(350)), ["file[a]"], "a withdrawal waits, too");
+    assert_eq!(agent.next(), Some(650), "all changes wait together");
+    assert_eq!(ids(&agent.at(649)), ["file[a]"], "a step for another reason");
     assert_eq!(agent.next(), Some(650));
     assert_eq!(ids(&agent.at(650)), ["file[b]"]);
     assert_eq!((agent.next(), agent.last.is_waiting), (None, false));
@@ -132,7 +132,7 @@ fn first_complete_set_and_refusals_do_not_wait() {
         channels: vec!["*".to_owned()],
     };
     agent.site.policy = Policy::Rules(vec![denied]);
-    assert!(agent.at(20).resources.is_empty(), "what is refused is refused at once");
+    assert!(agent.at(20).resources.is_empty(), "a rejection does not wait");
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn withdrawn_file_is_removed_once() {
     agent.hears(&[]);
     agent.at(4);
     agent.hears(&[("b", "/srv/b")]);
-    assert_eq!(state(&agent.at(5), "b"), None, "what is back is not removed");
+    assert_eq!(state(&agent.at(5), "b"), None, "a returned export is not removed");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn held_export_is_not_removed() {
     site.exports = vec![mode(&[])];
     let held = site.run();
     assert!(held.messages[0].starts_with("XC05 file[x-a]"), "{:?}", held.messages);
-    assert_eq!(held.resources, good.resources, "it stays what it was");
+    assert_eq!(held.resources, good.resources, "the resource is unchanged");
     site.exports[0].content = Content::Broken("torn".to_owned());
     assert_eq!(site.run().resources, good.resources, "though its name here is unknown");
     site.exports.clear();
@@ -245,12 +245,12 @@ fn nothing_is_removed_while_exports_are_incomplete() {
     let good = agent.at(0).resources;
     agent.hears(&[]);
     agent.complete = false;
-    assert_eq!(agent.at(1).resources, good, "it may be there still");
+    assert_eq!(agent.at(1).resources, good, "the export may still exist");
     agent.complete = true;
     let removed = agent.at(2).resources;
     assert!(removed[0].gone);
     agent.complete = false;
-    assert_eq!(agent.at(3).resources, removed, "what was begun goes on");
+    assert_eq!(agent.at(3).resources, removed, "a started removal continues");
 }
 
 /// A rule that removes lines, and gives them other names than the exported ones.
@@ -383,15 +383,15 @@ fn export_withdrawn_while_agent_was_down_is_removed() {
     let mut agent = restarted(&agent, REMOVES);
     agent.complete = true;
     let found = agent.at(0);
-    assert_eq!(state(&found, "a").as_deref(), Some("absent"), "the next run goes on");
+    assert_eq!(state(&found, "a").as_deref(), Some("absent"), "the next run continues");
     agent.removes();
     assert_eq!(ids(&agent.at(1)), ["file[b]"], "it is removed once");
     let mut agent = restarted(&agent, REMOVES);
     agent.complete = true;
-    assert_eq!(ids(&agent.at(0)), ["file[b]"], "and not by the run after that");
+    assert_eq!(ids(&agent.at(0)), ["file[b]"], "a later run removes nothing");
     agent.edits("", REMOVES);
     agent.hears(&[]);
-    assert!(agent.at(1).resources[0].gone, "an edit does not forget what this run made");
+    assert!(agent.at(1).resources[0].gone, "pending removals of this run survive an edit");
 }
 
 #[test]
@@ -473,7 +473,7 @@ fn sudden_drop_is_held_through_edit_if_rule_takes_the_same() {
     let other = "resources: {noop: [{name: n}]}\n";
     assert_eq!(taken(HELD, other), (3, Some(61_000)), "for as long as before");
     let sets = "rule: r, set: {mode: \"0600\"}, expect: {max_drop: 50%, hold: 1m}";
-    assert_eq!(taken(sets, ""), (3, Some(61_000)), "it takes the same and makes another thing");
+    assert_eq!(taken(sets, ""), (3, Some(61_000)), "same selection, different resources");
     let asks = "rule: r, where: {name: \"*\"}, expect: {max_drop: 50%, hold: 1m}";
     assert_eq!(taken(asks, ""), (1, None), "another rule has no set yet");
     assert_eq!(taken("rule: s, expect: {max_drop: 50%, hold: 1m}", ""), (1, None));

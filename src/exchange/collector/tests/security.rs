@@ -14,7 +14,7 @@ fn rule_for_files_needs_a_directory() {
     let wanted = ["XC10 rule r: file needs within, into or set.path"];
     assert_eq!(mistakes("collect:\n- {rule: r, kind: file}\n"), wanted);
     let open = "collect:\n- {rule: r, kind: file, set: {path: \"/{{ name }}\"}}\n";
-    assert_eq!(mistakes(open), wanted, "the root alone is no directory to stay in");
+    assert_eq!(mistakes(open), wanted, "the root directory does not confine a path");
     for good in ["within: /", "into: /srv/", "set: {path: \"/srv/{{ name }}\"}"] {
         program(&format!("collect:\n- {{rule: r, kind: file, {good}}}\n"));
     }
@@ -242,7 +242,7 @@ fn frozen_resource_outside_edited_rule_is_dropped() {
     site.exports.clear();
     assert_eq!(ids(&site.run()), ["file[a]"], "it froze");
     site.program = Arc::new(program(&rule("/srv/")));
-    assert_eq!(ids(&site.run()), [""; 0], "outside of what the rule permits now");
+    assert_eq!(ids(&site.run()), [""; 0], "the rule no longer allows this path");
     let unnamed = rule("/").replace("rule: r, ", "");
     assert!(mistakes(&unnamed)[0].contains("add `rule: NAME`"));
 }

@@ -1,10 +1,10 @@
 //! Plans the transactions that bring the exports of this host in the store up to date. If nothing
-//! differs, there are none. Records of other hosts are never changed.
+//! differs, there are no transactions. Records of other hosts are never changed.
 //!
 //! A set that fits into one transaction is written at once. A larger set is written under a new
 //! generation, which collecting hosts accept only after the last transaction. Fields that do not
-//! fit into a record are written before it, in pieces. They are removed when no record refers to
-//! them any more.
+//! fit into a record are written first, as a separate body in pieces. A body is removed when no
+//! record refers to it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,8 @@ use crate::ident::{HostName, NAME_BYTES_MAX};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Compare, Op, Txn};
 
-/// The highest number of operations in one transaction. etcd allows 128, and the publisher and the
-/// presence need one each.
+/// The highest number of operations in one transaction. etcd allows 128, and the publisher record
+/// and the presence record need one each.
 pub const OPS_MAX: usize = 126;
 /// The highest number of bytes in keys and values of one transaction. etcd allows 1.5 MiB including
 /// all overhead.
@@ -56,13 +56,14 @@ pub struct StoredExports {
     pub records: BTreeMap<Address, OwnRecord>,
     /// The pieces of bodies, by the digest of the body.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The durations, in seconds, for which exports are kept alive beyond the presence.
+    /// The durations, in seconds, for which exports are kept alive after the host's presence record
+    /// has expired.
     pub lifetimes: BTreeSet<u64>,
 }
 
 impl StoredExports {
-    /// Marks all records from before this revision to be written again. The store has verified the
-    /// writer of each record only since then.
+    /// Marks all records from before this revision for rewriting, because the store did not verify
+    /// their writer.
     pub fn doubt_before(&mut self, since: i64) {
         let old = self.records.values_mut().filter(|record| record.revision < since);
         old.for_each(|record| record.doubted = true);
@@ -75,7 +76,7 @@ impl StoredExports {
     }
 }
 
-/// The transactions that publish the exports, and their numbers.
+/// The transactions that publish the exports, and the counts of affected records.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PublishPlan {
     /// Writes bodies. Commit these first.
@@ -86,7 +87,7 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many of these stay unchanged because their resource has not succeeded yet.
+    /// How many of the exports stay unchanged because their resource has not succeeded yet.
     pub stays: usize,
     /// How many records are written, new or changed.
     pub put: usize,
@@ -273,7 +274,7 @@ impl Writer<'_> {
             to: export.to.clone(),
             seal: export.seal().cloned(),
         };
-        // Large fields are not encoded first just to find that they do not fit.
+        // Skip the encoding if the texts alone are too large for a record.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
             let value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
@@ -299,9 +300,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether the store already has this record. A record from an interrupted publication counts.
-    /// One with a higher generation than the current one does not, because no set will ever include
-    /// it.
+    /// Whether the store already has this record. The record may come from an interrupted
+    /// publication. A record above the current generation is ignored, because no set will ever
+    /// include it.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -430,9 +431,9 @@ impl Writer<'_> {
         ops.chunks(OPS_MAX).map(|ops| Txn { when: Vec::new(), then: ops.to_vec() }).collect()
     }
 
-    /// Transactions for data that no host reads yet.
+    /// Transactions that write pieces of bodies, which no host reads yet.
     pub(crate) fn alone(&self, mut ops: Vec<Op>, me: &HostName) -> Vec<Txn> {
-        // Two exports may have the same body.
+        // Write each piece only once: two exports may have the same body.
         let mut seen = BTreeSet::new();
         ops.retain(|op| matches!(op, Op::Put { key, .. } if seen.insert(key.clone())));
         if ops.is_empty() {

@@ -134,7 +134,7 @@ fn set(wanted: &[WantedExport]) -> Vec<(String, String)> {
 fn small_set_is_published_in_one_transaction() {
     let mut model = Model::default();
     model.present("s");
-    assert_eq!(model.publish(&[], "s", 9).txns, [], "nothing there, nothing wanted");
+    assert_eq!(model.publish(&[], "s", 9).txns, [], "no stored or wanted exports");
     let first = many(0..OPS_MAX, "a");
     let plan = model.publish(&first, "s", 9);
     assert_eq!((plan.txns.len(), plan.put, plan.deleted, plan.exports), (1, 126, 0, 126));
@@ -180,8 +180,8 @@ fn half_published_set_is_not_collected() {
     model.publish(&many(0..300, "b"), "s", 1);
     let mut late = Roster::default();
     late.replace("", model.snapshot());
-    assert_eq!(shown(&late), [], "half a set is no set");
-    assert_eq!(shown(&model.roster), set(&many(0..200, "a")), "the earlier one keeps what it had");
+    assert_eq!(shown(&late), [], "a partial set is ignored");
+    assert_eq!(shown(&model.roster), set(&many(0..200, "a")), "the earlier roster keeps its set");
     model.publish(&many(0..300, "b"), "s", 99);
     late.replace("", model.snapshot());
     assert_eq!(shown(&late), set(&many(0..300, "b")));
@@ -414,7 +414,7 @@ fn waiting_export_with_duration_outlives_its_session() {
         if let (true, Some(seconds)) = (stays, kept) {
             lives(&mut model, seconds, false);
             let again = model.publish(&[waits], "t", 9);
-            assert_eq!((again.txns, again.stays), (vec![], 1), "it is of this session now");
+            assert_eq!((again.txns, again.stays), (vec![], 1), "it belongs to this session");
         }
     }
 }

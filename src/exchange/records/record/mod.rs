@@ -2,8 +2,8 @@
 //! of its sealed fields, and the place of large fields.
 //!
 //! A record that is not exactly in this format is reported and not applied. It is never repaired.
-//! This includes records with unknown keys, because such a key might restrict who may collect the
-//! record.
+//! An unknown key also makes a record invalid, because such a key might restrict who may collect
+//! the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ pub use crate::spec::rule::Lifetime as Life;
 use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
-/// The format version of records without labels and without restrictions on who may collect them,
-/// and of publishers and presences. Older agents read only this version, so they never miss a
+/// The format version of publishers, presences and plain records. A plain record has no labels, and
+/// every host may collect it. Older agents read only this version, so they never miss a
 /// restriction.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records with labels, or for certain hosts only.
@@ -33,7 +33,7 @@ const VERSION_WITH_SEAL: u64 = 4;
 const SCHEMA: u64 = 1;
 /// The longest record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024;
-/// Up to this number, every JSON reader keeps generations exact.
+/// The highest generation. Every JSON reader represents numbers up to this value exactly.
 pub const GENERATION_MAX: u64 = 1 << 53;
 
 /// One export, ready to be written.
@@ -60,7 +60,7 @@ pub struct Record {
 pub struct Decoded {
     /// Its generation, or 0 if it cannot be read.
     pub generation: u64,
-    /// When it expires. If this cannot be read, it expires with the session.
+    /// When the record expires. A record with an unreadable lifetime expires with the session.
     pub life: Life,
     /// The digest of its content, or `None` if it cannot be read.
     pub digest: Option<String>,
@@ -75,7 +75,8 @@ pub struct Decoded {
     pub labels: BTreeMap<String, String>,
     /// The hosts that may collect it. If this cannot be read, the whole record is unreadable.
     pub to: HostSelector,
-    /// When its host wrote it, by that host's clock, if the record contains the time.
+    /// When the record was written, by the clock of its host. `None` if the record contains no
+    /// time.
     pub at: Option<u64>,
 }
 
@@ -278,7 +279,7 @@ impl RecordError {
         }
     }
 
-    /// The content, if its digest is the one that the record declares.
+    /// The content, if it matches the digest that the record declares.
     fn check(self, declared: &str, about: About<'_>) -> Result<(Content, Option<Body>), Content> {
         let (found, content, body) = match self {
             RecordError::Here(fields) => {
@@ -388,7 +389,8 @@ pub struct About<'a> {
     pub seal: Option<&'a Seal>,
 }
 
-/// The digest of the whole content of a record. Without terms, this is the digest of the fields.
+/// The digest of the whole content of a record. Without labels, `to` and a seal, this is the digest
+/// of the fields.
 pub fn digest_of(fields: &Fields, about: About<'_>) -> String {
     digest_with(digest(fields), about)
 }
@@ -472,7 +474,7 @@ pub const SEALED: &str = "(sealed)";
 pub const HOSTS_MAX: usize = 64;
 /// The highest number of fields in one seal.
 const FIELDS_MAX: usize = 32;
-/// The highest length of the text with which one host opens the sealed bytes.
+/// The maximum length of one host's entry in the keys of a seal, in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
 /// The names of sealed fields and the hosts that can open them.
@@ -497,7 +499,7 @@ pub struct Sealed {
 }
 
 impl Seal {
-    /// `encrypted for 2 hosts`.
+    /// Describes the seal for people: `encrypted for 2 hosts`.
     pub fn words(&self) -> String {
         sealed_to(self.keys.len())
     }
@@ -559,7 +561,7 @@ pub(crate) fn named_seal(
     Ok(seal)
 }
 
-/// `encrypted for 2 hosts`.
+/// Describes a seal for this number of hosts: `encrypted for 2 hosts`.
 pub fn sealed_to(hosts: usize) -> String {
     match hosts {
         1 => "encrypted for 1 host".to_owned(),
@@ -643,7 +645,7 @@ pub(crate) fn of_wire(to: To) -> Result<HostSelector, Content> {
 fn matcher(label: Label) -> Result<Matcher, Content> {
     Ok(match label {
         Label::Exists(_) => {
-            return Err(broken("a label test contains a test whether the label exists"));
+            return Err(broken("`exists` must be the only condition of a label"));
         }
         Label::Is(text) => Matcher::Is(text),
         Label::Glob(text) => Matcher::Glob(text),

@@ -1,4 +1,4 @@
-//! Records are read as they were written, and nothing else is taken for a record.
+//! Tests that records are decoded as they were written, and that all other data is rejected.
 
 use proptest::prelude::*;
 
@@ -100,7 +100,7 @@ fn newer_record_version_is_unknown_and_not_invalid() {
     assert_eq!(decode("file", b"{\"v\":9}").content, Content::Unknown("record version 9".into()));
     let newer = edited(|map| drop(map.insert("schema".into(), "file@3".into())));
     assert_eq!(newer.content, Content::Unknown("schema file@3".into()));
-    assert_eq!(newer.generation, 17, "a generation counts even when the fields mean nothing here");
+    assert_eq!(newer.generation, 17, "the generation is read even if the fields are unreadable");
 }
 
 #[test]
