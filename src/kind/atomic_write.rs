@@ -1,7 +1,7 @@
 //! Writes whole files: the new content goes to a temporary file, which then replaces the old one.
 //! This module also decides where a kind stores data that must survive a restart.
 //!
-//! Only a regular file is replaced, never a symbolic link or what it points to.
+//! Only a regular file is replaced, never a symbolic link or its target.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
@@ -52,7 +52,8 @@ fn open_at(way: &OpenDirectory<'_>) -> io::Result<File> {
 }
 
 /// Replaces the file at `path` with the data that `fill` writes. The new file keeps the owner and
-/// mode of the old one. If there was none, it gets `mode`. The error is a sentence.
+/// mode of the old one. If there was no old file, the new file gets `mode`. The error is a
+/// sentence.
 pub(super) fn replace<'a>(
     at: impl Into<ConfinedPath<'a>>,
     mode: u32,
@@ -95,7 +96,8 @@ pub(super) fn replace_if<'a>(
     write().map_err(|error| explain(at.path, &error))
 }
 
-/// The remark about a replaced file with this many hard links: the new file has one name.
+/// The remark for a replaced file that had several hard links: the other links keep the old
+/// content.
 pub(super) fn unlinked(names: u64) -> &'static str {
     if names > 1 { " (its other hard links keep the old content)" } else { "" }
 }
@@ -238,7 +240,7 @@ pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     state_dir.join("kinds").join(id.kind()).join(name)
 }
 
-/// Writes such a file. Only the agent's user can read it. The error is a sentence.
+/// Writes the state file of a resource. Only the agent's user can read it. The error is a sentence.
 pub(super) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if let Some(parent) = path.parent() {
         let mut builder = fs::DirBuilder::new();

@@ -1,7 +1,7 @@
 //! File attributes besides owner and mode: the access list, the security label, and the attributes
 //! that users set.
 //!
-//! If they cannot be copied to a rewritten file, that is an error: otherwise the new file could be
+//! Rewriting a file fails if its attributes cannot be copied. Otherwise the new file could be
 //! readable by more users than the old one.
 
 use std::ffi::OsStr;
@@ -45,7 +45,8 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
     // The entry in `/proc` refers to exactly the opened inode, regardless of the open mode.
     let [old, inode] = [old, new].map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
     let (theirs, ours) = (names(&old)?, names(&inode)?);
-    // The new file got an access list from its directory, but the old file has none.
+    // Remove an access list that the new file inherited from its directory, if the old file has
+    // none.
     if ours.iter().any(|name| name == ACCESS) && !theirs.iter().any(|name| name == ACCESS) {
         sys::removexattr(&inode, OsStr::from_bytes(ACCESS))?;
     }
@@ -61,7 +62,7 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
         });
         copied.map_err(|error| refusal(shown, io::Error::from(error)))?;
         if name == ACCESS {
-            // The access list has changed the mode, so restrict it again.
+            // The access list has changed the mode, so restrict the mode again.
             new.set_permissions(Permissions::from_mode(0o600))?;
         }
     }
@@ -123,7 +124,7 @@ pub(super) mod tests {
         bytes
     }
 
-    /// Sets such an attribute on a file. Returns false if the file system does not support it.
+    /// Sets an extended attribute on a file. Returns false if the file system does not support it.
     pub(in crate::kind) fn set(path: &Path, name: &str, value: &[u8]) -> bool {
         sys::setxattr(path, name, value, sys::XattrFlags::empty()).is_ok()
     }
@@ -141,7 +142,7 @@ pub(super) mod tests {
         let (old, new) = (dir.path().join("old"), dir.path().join("new"));
         let access = "system.posix_acl_access";
         let [old_file, new_file] = [&old, &new].map(|path| File::create(path).unwrap());
-        assert!(get(&new, access).is_some(), "the directory gave it");
+        assert!(get(&new, access).is_some(), "inherited from the directory");
         sys::removexattr(&old, access).unwrap();
         carry(&old_file, &new_file).unwrap();
         assert_eq!(get(&new, access), None);
@@ -149,7 +150,7 @@ pub(super) mod tests {
         carry(&old_file, &new_file).unwrap();
         assert_eq!(get(&new, "user.note").as_deref(), Some(&b""[..]));
         assert!(get(&new, access).is_some());
-        assert_eq!(fs::metadata(&new).unwrap().mode() & 0o7777, 0o600, "for nobody else yet");
+        assert_eq!(fs::metadata(&new).unwrap().mode() & 0o7777, 0o600, "the file is still private");
         let refused = refusal(OsStr::new("user.x"), Errno::EPERM.into()).to_string();
         assert!(refused.starts_with("its attribute user.x cannot be copied"), "{refused}");
     }

@@ -1,8 +1,8 @@
 //! Opens a path that another host has chosen, inside a directory that this host has chosen.
 //!
-//! No symbolic link can lead out of that directory, regardless of its owner and of when it is
-//! created. Each part of the path is opened relative to the directory before it, which stays open.
-//! `..` leads only to a directory that was passed before.
+//! No symbolic link can lead out of that directory, no matter who creates the link, or when. Each
+//! part of the path is opened relative to the directory before it, which stays open. `..` leads
+//! only back to a directory that is already open.
 
 use std::ffi::OsString;
 use std::io;
@@ -57,7 +57,8 @@ impl ConfinedPath<'_> {
         }
         match directory.strip_prefix(within) {
             Ok(rest) => beneath(directory::directory(within)?, within, rest),
-            // This host alone has chosen the path to the directory itself.
+            // A parent of `within` needs no confinement, because this host chose that part of the
+            // path.
             Err(_) if within.starts_with(directory) => directory::directory(directory),
             Err(_) => Err(outside(within, None)),
         }
@@ -72,8 +73,8 @@ fn outside(within: &Path, link: Option<&Path>) -> io::Error {
     io::Error::other(Outside { within: within.display().to_string(), what })
 }
 
-/// One system call, which is enough for nearly all paths. If there is a link on the way, or the
-/// kernel lacks the call, each part is opened in turn.
+/// Opens a directory below `base` with one system call, which is enough for nearly all paths. If
+/// there is a link on the way, or the kernel lacks the call, each part is opened in turn.
 fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     if rest.as_os_str().is_empty() {
         return Ok(base);
@@ -81,7 +82,8 @@ fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS;
     match openat2(&base, rest, OpenHow::new().flags(passage()).resolve(resolve)) {
         Ok(handle) => Ok(handle),
-        // A directory was renamed in the meantime, there is a link, or the kernel lacks the call.
+        // Open each part in turn if a directory was renamed in the meantime, the path has a link,
+        // or the kernel lacks `openat2`.
         Err(Errno::ELOOP | Errno::EXDEV | Errno::EAGAIN | Errno::ENOSYS | Errno::EPERM) => {
             walk(base, within, rest)
         }
@@ -95,7 +97,7 @@ fn walk(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let mut passed: Vec<(OsString, OwnedFd)> = Vec::new();
     let mut todo = parts(rest);
     let mut links = 0;
-    // The link that the parts before this many from the end came from.
+    // The link that was followed last. An error message names it.
     let mut last: Option<PathBuf> = None;
     while let Some(part) = todo.pop_front() {
         if part == ".." {
@@ -201,7 +203,7 @@ mod tests {
         let at = ConfinedPath { path: &path, within: Some(&srv) };
         let real = number(&directory::directory(&top.join("real/in")).unwrap());
         assert_eq!(number(&at.directory(&top.join("srv/in")).unwrap()), real);
-        assert!(at.directory(&top).is_ok(), "to make it, when it is missing");
+        assert!(at.directory(&top).is_ok(), "needed to create the directory");
         let refused = at.directory(&top.join("real")).unwrap_err().to_string();
         assert!(refused.contains("leads outside"), "{refused}");
     }

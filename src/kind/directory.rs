@@ -1,8 +1,8 @@
 //! Opens the directory of a file once. All further steps are done in that directory.
 //!
 //! A symbolic link on the way is followed only if it belongs to root or to the agent's user, or if
-//! no other user can create links at its place. Otherwise the owner of a directory on the way could
-//! redirect the agent to any place.
+//! no other user can create links in its directory. Otherwise the owner of a directory on the way
+//! could redirect the agent to any place.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -28,7 +28,7 @@ use super::confine::ConfinedPath;
 use super::directory_turn::{DirectoryTurns, Ours};
 
 /// The prefix of every temporary name. It shows users where a leftover file comes from, so that
-/// nobody takes it for content.
+/// nobody mistakes it for content.
 pub(super) const TEMPORARY: &str = ".quorate-";
 
 /// How many random temporary names are tried if names are already in use.
@@ -70,9 +70,9 @@ pub(super) struct OpenDirectory<'a> {
     kept: bool,
 }
 
-/// The last opened directory, which the next runs can use again. A run that depends on one of these
-/// runs opens the directory again, because its path may lead to another directory by then. Clones
-/// share it.
+/// The last opened directory, cached for the next runs. Clones share the cache. A run that depends
+/// on an earlier run opens the directory again, because the earlier run may have changed where the
+/// path leads.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 
@@ -83,8 +83,7 @@ struct ThreadState {
     turns: DirectoryTurns,
 }
 
-/// A directory with the path that it was opened by, and the path of the directory that it must not
-/// leave.
+/// A cached open directory, its path, and the directory that the path must not leave.
 #[derive(Debug)]
 struct Kept {
     path: PathBuf,
@@ -93,7 +92,7 @@ struct Kept {
     turn: Asked,
 }
 
-/// The turn to change the directory.
+/// Whether this thread has asked for its turn to change the directory.
 #[derive(Debug)]
 enum Asked {
     Not,
@@ -139,15 +138,15 @@ impl ThreadState {
 }
 
 impl<'a> OpenDirectory<'a> {
-    /// Opens the directory of an absolute path. The root directory lies in itself.
+    /// Opens the directory of an absolute path. The root directory is its own parent.
     pub(super) fn to(at: impl Into<ConfinedPath<'a>>) -> io::Result<Self> {
         let at = at.into();
         let (parent, name) = split(at.path);
         Ok(OpenDirectory { dir: Arc::new(at.directory(parent)?), name, kept: false })
     }
 
-    /// Like [`OpenDirectory::to`], but uses the kept directory if it is the right one. Otherwise
-    /// keeps the new one.
+    /// Like [`OpenDirectory::to`], but reuses the cached directory if it matches. Otherwise caches
+    /// the newly opened directory.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };
@@ -172,7 +171,7 @@ impl<'a> OpenDirectory<'a> {
         self.kept
     }
 
-    /// Uses an open directory as the one that contains the path.
+    /// Uses an open directory as the parent of the path.
     pub(super) fn within(dir: OwnedFd, path: &'a Path) -> Self {
         let name = path.file_name().map_or(Path::new("."), Path::new);
         OpenDirectory { dir: Arc::new(dir), name, kept: false }
@@ -188,7 +187,7 @@ impl<'a> OpenDirectory<'a> {
 }
 
 /// Splits an absolute path into its directory and its last part. The root directory is its own
-/// parent. Most paths are clean, so that the last slash is enough.
+/// parent. Most paths are clean, so they can simply be split at the last slash.
 fn split(path: &Path) -> (&Path, &Path) {
     let bytes = path.as_os_str().as_bytes();
     if let Some(slash) = bytes.iter().rposition(|byte| *byte == b'/') {
@@ -207,13 +206,14 @@ pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
 
-/// Opens a file for reading. A link at the end of the path is treated like one on the way.
+/// Opens a file for reading. A link at the end of the path is treated like a link in any other
+/// part.
 pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
 
-/// One system call, which is enough for nearly all paths. If there is a link on the way, or the
-/// kernel lacks the call, each part is opened in turn.
+/// Opens a path with one system call, which is enough for nearly all paths. If there is a link on
+/// the way, or the kernel lacks the call, each part is opened in turn.
 fn straight(
     path: &Path,
     flags: OFlag,
@@ -302,7 +302,8 @@ fn counts(link: &FileStat, directory: &FileStat, us: u32) -> bool {
     ours(link.st_uid) || (ours(directory.st_uid) && directory.st_mode & OTHERS_WRITE == 0)
 }
 
-/// A temporary file that later replaces another one. It is removed if that did not happen.
+/// A temporary file that later replaces another file. It is removed if it is dropped before the
+/// replacement.
 pub(super) struct Temporary<'a> {
     dir: BorrowedFd<'a>,
     pub(super) name: PathBuf,
@@ -371,7 +372,7 @@ impl<'a> Temporary<'a> {
         // Owner and mode are set first, because the content may be secret.
         io::copy(&mut new, &mut old)?;
         old.set_len(wanted.len())?;
-        // The old content is lost, so wait until the new one is on the disk.
+        // The old content is lost, so wait until the new content is on the disk.
         old.sync_all()
     }
 }
@@ -386,8 +387,8 @@ impl Drop for Temporary<'_> {
     }
 }
 
-/// The umask of the process. It is read without changing it, because commands inherit it, and only
-/// once.
+/// The umask of the process, read only once. Reading must not change the umask, because commands
+/// inherit it.
 pub(super) fn umask() -> u32 {
     static MASK: OnceLock<u32> = OnceLock::new();
     *MASK.get_or_init(|| {
@@ -547,6 +548,6 @@ mod tests {
                 assert!(error.contains("ann/link is a symbolic link to /etc"), "{error}");
             }
         }
-        assert!(file(&link.join("passwd")).is_err(), "nor is anything read");
+        assert!(file(&link.join("passwd")).is_err(), "reading fails, too");
     }
 }

@@ -1,8 +1,8 @@
 //! Lets one thread at a time change a directory.
 //!
-//! The kernel does the same, but threads that wait for it keep a processor busy. A thread that has
-//! waited too long proceeds anyway, so that a thread that hangs in a directory does not block the
-//! others.
+//! The kernel also locks the directory, but threads that wait for the kernel's lock keep a
+//! processor busy. A thread that has waited too long proceeds anyway, so that a thread that hangs
+//! in a directory does not block the others.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl DirectoryTurns {
         if let Some(turn) = all.get(directory).and_then(Weak::upgrade) {
             return turn;
         }
-        // Removes turns that no thread uses, so that there are at most as many as threads.
+        // Removes turns that no thread uses, so that there are never more turns than threads.
         all.retain(|_, turn| turn.strong_count() > 0);
         let turn = Arc::default();
         all.insert(directory.to_owned(), Arc::downgrade(&turn));
@@ -83,8 +83,8 @@ mod tests {
                     scope.spawn(|| {
                         let mut most = 0;
                         for _ in 0..500 {
-                            // After such a long wait, the machine has no processor to spare, and
-                            // the thread proceeds without a turn.
+                            // The wait can time out on a busy machine. The thread then has no turn,
+                            // so skip the check.
                             let Some(_ours) = turns.wait(Path::new("/d")) else { continue };
                             most = most.max(1 + inside.fetch_add(1, Ordering::SeqCst));
                             inside.fetch_sub(1, Ordering::SeqCst);
@@ -104,7 +104,7 @@ mod tests {
         let hangs = turns.wait(Path::new("/hung")).unwrap();
         assert!(turns.wait(Path::new("/other")).is_some());
         let began = Instant::now();
-        assert!(turns.wait(Path::new("/hung")).is_none(), "it goes ahead without");
+        assert!(turns.wait(Path::new("/hung")).is_none(), "the wait times out");
         assert!(began.elapsed() < Duration::from_secs(10));
         drop(hangs);
         assert!(turns.wait(Path::new("/hung")).is_some());

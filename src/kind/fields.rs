@@ -1,6 +1,7 @@
-//! Reads typed fields when a resource is built, and words error messages that several kinds share.
+//! Reads typed fields when a resource is built, and formats error messages that several kinds
+//! share.
 //!
-//! A value with another type than in the field table counts as absent. The code that created the
+//! A value whose type differs from the field table counts as absent. The code that created the
 //! fields has already checked the types.
 
 use std::collections::BTreeMap;
@@ -14,7 +15,8 @@ use crate::spec::{Fields, Value};
 /// The longest path that the kernel accepts, in bytes, without the final NUL byte.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// The error for a path that is too long. Each directory on the path needs a watch.
+/// The error for a path that is too long. The limit also bounds the watches, because each directory
+/// on the path needs one.
 pub(super) fn too_long(path: &str) -> Option<String> {
     let bytes = path.len();
     (bytes > PATH_BYTES_MAX)
@@ -59,8 +61,8 @@ pub(super) fn mistake(field: &'static str, message: String, help: &str) -> Field
     FieldError { field: Some(field), message, help: Some(help.to_owned()) }
 }
 
-/// Rejects texts with a NUL byte. The kernel would use only the part before it, which means
-/// something else.
+/// Rejects texts with a NUL byte. The kernel would cut the text at that byte and so change its
+/// meaning.
 pub(super) fn no_nul(fields: &Fields, names: &[&'static str], errors: &mut Vec<FieldError>) {
     for name in names {
         if str_field(fields, name).is_some_and(|text| text.contains('\0')) {
@@ -115,7 +117,7 @@ impl<'a> Reader<'a> {
         self.fields.contains_key(name)
     }
 
-    /// A number within a range. `what` names the counted thing.
+    /// A number within a range. `what` is the unit in the error message.
     pub(super) fn number(
         &mut self,
         name: &'static str,
@@ -216,7 +218,7 @@ impl<'a> Reader<'a> {
         absent
     }
 
-    /// Rejects fields that have no effect without another one.
+    /// Rejects fields that have no effect without the field `other`.
     pub(super) fn need(&mut self, names: &[&'static str], other: &str) {
         if self.fields.get(other).is_some_and(|value| *value != Value::Str(String::new())) {
             return;

@@ -79,7 +79,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     }
     if !reader.has("content") && reader.text("input").is_none() {
         let message = "a gzip needs `input` or `content`".to_owned();
-        reader.refuse("content", message, "add what to compress");
+        reader.refuse("content", message, "add the file or text to compress");
     }
     reader.done(Arc::new(Gzip { path, from, level }) as Arc<dyn Resource>)
 }
@@ -151,7 +151,8 @@ impl Resource for Gzip {
         let (gzip, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
         let within = cx.within.clone();
         blocking(move || match gzip.input_error() {
-            // Another resource may create the input, and may not be allowed to make changes either.
+            // In a dry run, a missing input is not an error: another resource may create it in a
+            // real run.
             Some(why) if !apply => Ok(Outcome::WouldChange(why)),
             Some(why) => Err(why),
             None => {
@@ -198,7 +199,7 @@ mod tests {
         assert_eq!(changed(gzip.run(&cx).await), "created");
         let inode = fs::metadata(&path).unwrap().ino();
         assert_eq!(gzip.run(&cx).await, Ok(Outcome::Unchanged));
-        assert_eq!(fs::metadata(&path).unwrap().ino(), inode, "what is right is not rewritten");
+        assert_eq!(fs::metadata(&path).unwrap().ino(), inode, "a correct file is not rewritten");
         assert_eq!(unpacked(&path), long);
         fs::write(&path, "damaged").unwrap();
         assert_eq!(

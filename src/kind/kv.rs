@@ -74,7 +74,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(format!("the key `{key}`{own}"))
 }
 
-/// Several values can apply one after the other if the value only ever grows.
+/// The settings that can conflict with other resources. With `skiplessthan` there are none, because
+/// the value only grows.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -103,7 +104,7 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// How the stored value is compared with the wanted one, if greater values stay.
+/// How the stored value is compared with the wanted one for `skiplessthan`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,
@@ -158,7 +159,8 @@ enum Action {
 /// The result of one read and write.
 enum Tried {
     Done(Outcome),
-    /// The key changed in between. The text describes a write that may have been the cause itself.
+    /// The key changed between the read and the write. If the request was sent twice, the first
+    /// request may have made this change; the text then describes the write.
     Refused(Option<String>),
 }
 
@@ -203,8 +205,8 @@ impl Kv {
         let mut unsure = None;
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
-                // The key is already right: the write that the store reported as rejected had
-                // succeeded before.
+                // The key is already right. If the previous write was sent twice and then rejected,
+                // its first request succeeded, so report that change.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }
@@ -377,7 +379,7 @@ mod tests {
         }
         assert_eq!(stored(&cx).await, [pair("kv/k", "3")]);
         for one in &chain {
-            assert_eq!(one.run(&cx).await, Ok(Outcome::Unchanged), "nobody pulls it back");
+            assert_eq!(one.run(&cx).await, Ok(Outcome::Unchanged), "the value never decreases");
         }
     }
 

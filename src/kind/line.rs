@@ -1,8 +1,8 @@
 //! The kind `line`: makes sure that a file contains an exact line, or does not contain it.
 //!
 //! It watches the file. It does not create missing directories and does not follow a symbolic link.
-//! It reads the file again before it replaces it, so that changes by other programs in the meantime
-//! are not lost.
+//! It reads the file again just before the replacement, so that changes by other programs in the
+//! meantime are not lost.
 
 use std::fs::Metadata;
 use std::io::{self, Read, Write};
@@ -57,7 +57,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
-    // The file can be any file, for instance `/etc/passwd`.
+    // The kind is powerful because it can edit any file, for instance `/etc/passwd`.
     power: Power::Powerful,
     inverse,
     keeps,
@@ -95,7 +95,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let path = reader.path_or_name("file", id.name());
     let present = reader.choice("state", &[("exists", true), ("absent", false)], true);
     let mut content = reader.raw("content").unwrap_or_default();
-    // The output of a command ends in a line break.
+    // Ignore a final line break, because the content may be the output of a command.
     if content.ends_with('\n') {
         content.pop();
     }
@@ -191,7 +191,7 @@ fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcom
             return Ok(Outcome::WouldChange(words));
         }
         let mut raced = false;
-        // Waiting for the disk takes long, so the file is compared after that.
+        // Check for changes by other programs only after the slow sync to disk.
         let unchanged = || {
             raced = read(at).map_err(io::Error::other)? != old;
             if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }
@@ -265,7 +265,7 @@ mod tests {
             let new = wanted.plan(old.map(str::as_bytes));
             assert_eq!(new.as_deref(), expected.map(str::as_bytes), "{present} {trim} {old:?}");
             if let Some(new) = new {
-                assert_eq!(wanted.plan(Some(&new)), None, "the second look finds it right");
+                assert_eq!(wanted.plan(Some(&new)), None, "the second run changes nothing");
             }
         }
     }

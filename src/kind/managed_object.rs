@@ -20,7 +20,8 @@ pub enum Aspect {
 pub struct Conflict {
     /// Name of the setting.
     pub about: &'static str,
-    /// Whether the conflict is certain. A copied file can contain the wanted line.
+    /// Whether the conflict is certain. For example, a conflict between a copy and a line is
+    /// uncertain, because the source may contain the line.
     pub certain: bool,
 }
 

@@ -164,14 +164,14 @@ impl Kind {
         self.sends
     }
 
-    /// Fields that contain the location that a resource manages. They cannot be received, because
-    /// access rights and automatic edges depend on them before any resource has run.
+    /// Fields that name the location of a resource. They cannot be set with `recv`, because access
+    /// rights and automatic edges depend on them before any resource has run.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
 
     /// Fields with the paths of files that a resource with these fields reads. In a graph file, a
-    /// relative path among them starts in the directory of that file.
+    /// relative path among them is relative to the directory of the graph file.
     pub fn inputs(&self, fields: &Fields) -> &'static [&'static str] {
         (self.inputs)(fields)
     }
@@ -194,8 +194,8 @@ impl Kind {
     }
 
     /// The object that a resource with these fields manages, if that is not the path in
-    /// [`Resource::hints`]. While any resource of the kind manages this object, the opposite of
-    /// another one is not applied.
+    /// [`Resource::hints`]. While any resource of the kind manages this object, the collector does
+    /// not remove it for a withdrawn export.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -206,19 +206,19 @@ impl Kind {
         (self.keeps)(id, fields)
     }
 
-    /// The settings that it makes on this object.
+    /// The settings that the resource makes on the object that it manages.
     pub fn aspects(&self, id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
         (self.aspects)(id, fields)
     }
 
-    /// Another program that may change the same object, with the next step. `None` if the state
-    /// does not follow from the fields alone, for instance for a copied file.
+    /// A hint about other programs that may change the same object, with the next step. `None` if
+    /// the state does not follow from the fields alone, for instance for a copied file.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
 
-    /// Fields that probably do not mean what the user expects, with a remedy. They do not prevent
-    /// that the resource is built.
+    /// Warnings about fields that probably do not mean what the user expects, each with a remedy.
+    /// The resource can still be built.
     pub fn doubts(&self, id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         (self.doubts)(id, fields)
     }
@@ -240,7 +240,8 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Watch {
     /// Changes of a path: creation, removal, moves, content and attributes. This includes missing
-    /// or moved parent directories. With `children`, it also includes events directly in it.
+    /// or moved parent directories. With `children`, it also includes events of the directory's
+    /// direct entries.
     Path {
         /// The absolute path, without a trailing slash.
         path: Arc<Path>,
@@ -287,8 +288,8 @@ pub struct Context {
     pub host: HostName,
     /// The labels that an operator gave this host. `None` until the agent knows them.
     pub labels: Option<Arc<BTreeMap<String, String>>>,
-    /// The agent's private state directory. Kinds store data that must survive a restart in
-    /// `kinds/` in it.
+    /// The agent's private state directory. Kinds store data that must survive a restart in its
+    /// subdirectory `kinds/`.
     pub state_dir: Arc<Path>,
     /// Whether the run may make changes. Otherwise it only checks.
     pub apply: bool,
@@ -323,7 +324,7 @@ impl SentValues {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Records why the value under this key is not sent, as `is …; do this`.
+    /// Records why the value under this key is not sent, in the form `is PROBLEM; NEXT STEP`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }
@@ -343,8 +344,8 @@ impl SentValues {
     }
 }
 
-/// The paths that the resources of the graph manage, clean and absolute. With them, no resource
-/// removes a path that another one manages. They are computed when first needed.
+/// The paths that the resources of the graph manage, clean and absolute. The list keeps a resource
+/// from removing the path of another resource. It is computed when first needed.
 #[derive(Clone)]
 pub struct PathsInGraph {
     paths: Arc<LazyLock<BTreeSet<PathBuf>, ManagedPaths>>,
@@ -366,26 +367,26 @@ impl PathsInGraph {
         PathsInGraph { whole, ..self }
     }
 
-    /// The same paths. `sure` is false if paths may be missing because the state directory or an
-    /// option was lost.
+    /// The same paths. `sure` is false if paths may be missing because the state directory was lost
+    /// or `--collect` was omitted.
     #[must_use]
     pub fn as_sure(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether each path that is not listed certainly belongs to no resource. If not, existing
-    /// files are not removed.
+    /// Whether it is certain that unlisted paths belong to no resource. If it is not certain,
+    /// existing files are not removed.
     pub fn is_sure(&self) -> bool {
         self.sure
     }
 
-    /// Whether the list is complete. Only then does a path that is not listed belong to no
+    /// Whether the list is complete. While it is incomplete, an unlisted path may still belong to a
     /// resource.
     pub fn is_whole(&self) -> bool {
         self.whole
     }
 
-    /// All of them.
+    /// All managed paths.
     pub fn paths(&self) -> &BTreeSet<PathBuf> {
         &self.paths
     }
@@ -400,7 +401,7 @@ impl Default for PathsInGraph {
 /// A resource of some kind, ready to be watched and run.
 #[async_trait]
 pub trait Resource: Send + Sync + Debug {
-    /// The events to watch. Called when the vertex starts, and again when it receives another
+    /// The events to watch. Called when the resource starts, and again when it receives another
     /// value.
     fn watches(&self) -> Vec<Watch>;
     /// The data for automatic edges.
@@ -427,7 +428,7 @@ pub trait Resource: Send + Sync + Debug {
     fn blocks(&self) -> bool {
         false
     }
-    /// A copy without memory of earlier runs, for kinds whose resources have such a memory.
+    /// A copy without the state from earlier runs. `None` if the resource keeps no such state.
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
         None
     }

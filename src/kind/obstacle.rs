@@ -7,7 +7,7 @@ use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 /// Advice for a file that another program keeps changing.
 pub(super) const OTHER_WRITER: &str =
-    "another program writes it, too; `auditctl -w PATH -p wa` records which";
+    "another program writes it, too; `auditctl -w PATH -p wa` shows which program";
 
 /// Next step, to be appended to the system's error; empty if there is none.
 pub(super) fn remedy(path: &Path, error: &io::Error) -> String {

@@ -9,8 +9,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How many announced moves are kept. This is more than there can be runs at a time. Above this
-/// number, announcements whose watch has ended are dropped.
+/// The maximum number of announced moves, far more than the number of concurrent runs. At this
+/// limit, all announcements are dropped, so that leftovers of ended watches do not pile up.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// The announced moves that the kernel has not reported yet. Clones share them.

@@ -20,8 +20,8 @@ use crate::spec::{Fields, Value};
 /// The characters of a password. No shell, file format or keyboard changes them.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Random bytes from this value on are discarded, because they would make the first characters more
-/// frequent.
+/// Random bytes with this value or a higher one are discarded, because they would make the first
+/// characters of the alphabet more frequent.
 const FAIR: usize = 256 - 256 % ALPHABET.len();
 
 /// The default length, as in mgmt.
@@ -71,11 +71,11 @@ impl fmt::Debug for Password {
 /// The change that the password needs.
 #[derive(PartialEq, Eq)]
 enum Action {
-    /// This one is right.
+    /// The existing password is valid and stays.
     Keep(String),
     /// A new password is needed, for this reason.
     Make(&'static str),
-    /// The file contains something else.
+    /// The file does not contain a password.
     Damaged,
 }
 
@@ -111,12 +111,12 @@ fn characters(
 fn make(length: usize) -> Result<String, String> {
     characters(length, |bytes| {
         getrandom::fill(bytes)
-            .map_err(|error| format!("the system gives no random bytes: {error}; try again"))
+            .map_err(|error| format!("cannot get random bytes: {error}; try again"))
     })
 }
 
 /// The stored password, or `None` if there is none. If other users can read the file and changes
-/// are allowed, makes it private again.
+/// are allowed, makes the file private again.
 fn load(path: &Path, apply: bool) -> Result<Option<Vec<u8>>, String> {
     use std::os::unix::fs::PermissionsExt;
     let Some(file) = open(path)? else { return Ok(None) };
@@ -223,7 +223,7 @@ mod tests {
         let looking = Context { apply: false, ..cx.clone() };
         assert_eq!(password(20, true).run(&looking).await, Ok(Outcome::Unchanged));
         let mode = fs::metadata(&file).unwrap().mode() & 0o7777;
-        assert_eq!(mode, 0o644, "looking changes nothing");
+        assert_eq!(mode, 0o644, "a dry run changes nothing");
         assert_eq!(password(20, true).run(&cx).await, Ok(Outcome::Unchanged));
         assert_eq!(sent(&cx).as_ref(), Some(&first));
         assert_eq!(fs::metadata(&file).unwrap().mode() & 0o7777, 0o600);

@@ -1,7 +1,7 @@
 //! The kind `print`: prints a message each time it runs, in the log and as a line on standard
 //! output.
 //!
-//! A message does not count as a change. It is not printed where changes are not allowed.
+//! A message does not count as a change. It is not printed in a dry run.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -144,8 +144,8 @@ impl Tar {
             let dir = way.dir().try_clone_to_owned();
             let root = dir.and_then(Root::of);
             let mut root = root.map_err(|error| in_words(path, &error))?;
-            // A stack avoids recursion, so that directories can have any depth. The last entry is
-            // stored first.
+            // A stack avoids recursion, so that directories can have any depth. The entry on top of
+            // the stack is stored next.
             let mut waiting = vec![PathBuf::from(name)];
             while let Some(entry) = waiting.pop() {
                 let below = self.append(&mut builder, &mut root, &entry);
@@ -211,7 +211,7 @@ impl Tar {
     }
 }
 
-/// An error that names its input once.
+/// Adds the path of the input to an error.
 fn in_words(path: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot store {}: {}", path.display(), reason(error)))
 }
@@ -227,7 +227,7 @@ impl Read for Exact {
         let read = self.file.read(buffer)?;
         self.left -= read as u64;
         if read == 0 && self.left > 0 && !buffer.is_empty() {
-            return Err(io::Error::other("it was shortened while it was read"));
+            return Err(io::Error::other("the file shrank during the read"));
         }
         Ok(read)
     }
@@ -249,7 +249,8 @@ impl Resource for Tar {
         let (tar, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
         let within = cx.within.clone();
         blocking(move || {
-            // Another resource may create the input, and may not be allowed to make changes either.
+            // In a dry run, a missing input is not an error: another resource may create it in a
+            // real run.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
                 let words = format!("made of {}, which does not exist yet", path.display());
@@ -318,7 +319,7 @@ mod tests {
         let inode = fs::metadata(&archive).unwrap().ino();
         File::open(tree.join("z")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(tar.run(&cx).await, Ok(Outcome::Unchanged));
-        assert_eq!(fs::metadata(&archive).unwrap().ino(), inode, "what is right is not rewritten");
+        assert_eq!(fs::metadata(&archive).unwrap().ino(), inode, "a correct file is not rewritten");
         fs::write(tree.join("z"), "new").unwrap();
         assert_eq!(would_change(tar.run(&Context { apply: false, ..cx.clone() }).await), "written");
         assert_eq!(changed(tar.run(&cx).await), "written");

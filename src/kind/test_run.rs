@@ -1,4 +1,4 @@
-//! Builds and runs a resource in tests, and counts what kinds build.
+//! Builds and runs a resource in tests, and records which resources were built.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -87,7 +87,7 @@ pub(super) fn changed(result: Result<Outcome, String>) -> String {
 pub(super) fn would_change(result: Result<Outcome, String>) -> String {
     match result {
         Ok(Outcome::WouldChange(words)) => words,
-        other => panic!("not a change that was left: {other:?}"),
+        other => panic!("not a change in a dry run: {other:?}"),
     }
 }
 

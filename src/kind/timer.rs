@@ -1,8 +1,8 @@
 //! The kind `timer`: a tick every so many seconds. Each tick counts as a change, so a notifying
 //! edge from it runs other resources again.
 //!
-//! A refresh counts as a tick between the others. The first tick comes one interval after the
-//! start, whatever the time of day.
+//! A refresh counts as an extra tick. The first tick comes one interval after the start, whatever
+//! the time of day.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, W
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
-/// The longest interval in seconds: about 136 years, what 32 bits hold, as in mgmt.
+/// The longest interval in seconds, about 136 years. As in mgmt, it must fit in 32 bits.
 const INTERVAL_MAX: i64 = u32::MAX as i64;
 
 const FIELDS: &[FieldDef] = &[FieldDef {

@@ -1,7 +1,7 @@
 //! Takes the place of a resource that still lacks a value from another resource.
 //!
-//! Without this, the resource would run with incomplete settings. For instance, a key of the store
-//! without its value would be removed.
+//! Without this substitute, the resource would run with incomplete settings. For instance, a `kv`
+//! without its value would remove its key.
 
 use std::sync::Arc;
 
@@ -38,7 +38,8 @@ impl Resource for Unfilled {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         match cx.apply {
             true => Err(self.why.clone()),
-            // The sender may not be allowed to make changes either, so it has nothing to send.
+            // In a dry run, a missing value is not an error: the sender may produce it only in a
+            // real run.
             false => Ok(Outcome::WouldChange(self.why.clone())),
         }
     }

@@ -19,7 +19,7 @@ const FIELDS: &[FieldDef] = &[FieldDef {
 
 const SENDS: &[FieldDef] = &[
     FieldDef { name: "any", ty: FieldType::Str, doc: "the value" },
-    FieldDef { name: "value", ty: FieldType::Str, doc: "the value, too" },
+    FieldDef { name: "value", ty: FieldType::Str, doc: "the same as `any`" },
 ];
 
 /// The kind `value`.

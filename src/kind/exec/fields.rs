@@ -56,20 +56,20 @@ pub(super) const FIELDS: &[FieldDef] = &[
         ty: FieldType::Bool,
         doc: "run only if an edge with `notify` refreshes the resource",
     },
-    text("ifcmd", "guard: the command runs only if this exits with 0"),
+    text("ifcmd", "the command runs only if this guard exits with 0"),
     text("ifshell", "like `shell`, for `ifcmd`"),
     text("ifcwd", "like `cwd`, for `ifcmd`"),
     text(
         "ifequals",
-        "the command does not run if `ifcmd` prints this; a final line break is ignored",
+        "the command does not run if `ifcmd` prints this text; a final line break is ignored",
     ),
     text("ifequals_stdout", "like `ifequals`, but only for standard output"),
-    text("nifcmd", "guard: the command does not run if this exits with 0"),
+    text("nifcmd", "the command does not run if this guard exits with 0"),
     text("nifshell", "like `shell`, for `nifcmd`"),
     text("nifcwd", "like `cwd`, for `nifcmd`"),
     text(
         "creates",
-        "absolute path; the command runs only if this does not exist, and again if it is removed",
+        "absolute path; the command runs only if the path is missing, and again after its removal",
     ),
     list(
         "mtimes",
@@ -80,11 +80,14 @@ pub(super) const FIELDS: &[FieldDef] = &[
     text("donecwd", "like `cwd`, for `donecmd`"),
     text(
         "watchcmd",
-        "keeps running; each line that it prints, and its exit with 0, runs the resource",
+        "keeps running; the resource runs when this command prints a line or exits with 0",
     ),
     text("watchshell", "like `shell`, for `watchcmd`"),
     text("watchcwd", "like `cwd`, for `watchcmd`"),
-    list("watchfiles", "absolute paths; a change of them, or directly in them, runs the resource"),
+    list(
+        "watchfiles",
+        "absolute paths; the resource runs when a path or one of its direct entries changes",
+    ),
     text("send_output", "the value to send as `output` if guards have prevented all runs so far"),
     text("send_stdout", "the value to send as `stdout` if guards have prevented all runs so far"),
     text("send_stderr", "the value to send as `stderr` if guards have prevented all runs so far"),
@@ -177,7 +180,8 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     Line { cwd, ..line }
 }
 
-/// One of the other commands. It uses the same settings as the main one, but its own directory.
+/// Reads a secondary command, such as a guard. It has the settings of the main command, but its own
+/// directory.
 fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
     let cwd = reader.absolute(part.cwd);
     reader.need(&[part.shell, part.cwd], part.cmd);

@@ -88,8 +88,8 @@ impl Settings {
             if is_newer(times, &last) {
                 return Ok(true);
             }
-            // If `mtimes` is the only guard, it decides. Otherwise, a newer file only overrides the
-            // other guards.
+            // No file has changed. This prevents the command only if `mtimes` is the only guard.
+            // Otherwise, the other guards decide.
             let alone = self.creates.is_none() && self.guard.is_none() && self.nif.is_none();
             if alone && !cx.refresh {
                 return Ok(false);
@@ -111,7 +111,7 @@ impl Settings {
 
     async fn is_created(&self) -> Result<bool, String> {
         let Some(path) = &self.creates else { return Ok(false) };
-        // A link with a missing target exists, too.
+        // A dangling symbolic link counts as existing.
         match tokio::fs::symlink_metadata(path).await {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
@@ -204,8 +204,8 @@ impl Resource for Exec {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let settings = &self.settings;
         let times = match settings.times().await {
-            // Another resource may create these files, and may not be allowed to make changes
-            // either.
+            // In a dry run, missing files are not an error: another resource may create them in a
+            // real run.
             Err(_) if !cx.apply => return Ok(settings.would_run()),
             times => times?,
         };

@@ -288,7 +288,7 @@ async fn daemon_that_inherits_the_output_delays_nobody() {
     changed(shell(&cmd).await);
     assert!(begin.elapsed() < PATIENCE);
     let daemon = pid_in(&note).await;
-    assert!(kill(daemon, None).is_ok(), "what was left in the background stays");
+    assert!(kill(daemon, None).is_ok(), "the background process keeps running");
     kill(daemon, nix::sys::signal::Signal::SIGKILL).unwrap();
 }
 
@@ -307,7 +307,7 @@ async fn daemon_that_prints_later_keeps_running() {
     std::fs::write(&begun, "").unwrap();
     let deadline = Instant::now() + PATIENCE;
     while !said.exists() {
-        assert!(Instant::now() < deadline, "its first word ended it");
+        assert!(Instant::now() < deadline, "its first output killed it");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

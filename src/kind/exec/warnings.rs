@@ -45,7 +45,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     doubts
 }
 
-/// The first word that has its usual meaning only in a shell.
+/// The first word of the command that only a shell would interpret.
 fn for_a_shell(command: &str) -> Option<&str> {
     const SIGNS: [&str; 12] =
         [">", ">>", "<", "<<", "|", "||", "&&", "&", "2>", "2>&1", "&>", "2>>"];

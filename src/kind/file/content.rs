@@ -25,10 +25,10 @@ pub(super) enum Material<'a> {
     /// Several files, joined in order.
     Joined {
         content: Vec<u8>,
-        /// The permissions that all of them allow, or `None` if there are no files.
+        /// The permissions that all these files allow, or `None` if there are no files.
         mode: Option<u32>,
     },
-    /// The content of a file whose size is not reliable, so that it was read completely.
+    /// The complete content of a file, read in advance because its reported size is not reliable.
     Read {
         content: Vec<u8>,
         mode: u32,
@@ -55,9 +55,10 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// The permissions of the source, which a copy gets unless others are declared. A new file that
-    /// is joined from several sources allows only what all of them allow. An existing one loses
-    /// only read permissions that a source does not give.
+    /// The mode that the file gets from its sources if no mode is declared. A copy gets the
+    /// permissions of its source. A new file made of fragments gets the permissions that all
+    /// fragments share. An existing file made of fragments only loses the read permissions that a
+    /// fragment lacks.
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,
@@ -176,8 +177,8 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
     for fragment in fragments {
         if fragment.directory {
             for path in files_in(&fragment.path)? {
-                // Another user who can write to this directory could add links to files that only
-                // the agent can read.
+                // Do not follow links of other users. A user who can write to this directory could
+                // link to files that only the agent can read.
                 let opened = directory::file(&path);
                 add(&path, opened.and_then(|file| file.metadata().map(|found| (file, found))))?;
             }
@@ -196,8 +197,8 @@ fn files_in(path: &Path) -> Result<Vec<PathBuf>, Trouble> {
     for entry in fs::read_dir(path).map_err(cannot)? {
         let entry = entry.map_err(cannot)?;
         let hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-        debug_assert!(TEMPORARY.starts_with('.'), "ours are hidden");
-        // A link to a file counts as a file, unless another user may have created it. That is
+        debug_assert!(TEMPORARY.starts_with('.'), "temporary files are hidden");
+        // A link to a file counts as a file, unless another user may have created it. The owner is
         // checked when the file is opened.
         if !hidden && !entry.file_type().map_err(cannot)?.is_dir() {
             files.push(entry.path());

@@ -51,8 +51,8 @@ fn converge<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcom
         match attempt(path, wanted, job) {
             Ok(outcome) => return Ok(outcome),
             Err(Trouble::Raced(error)) => raced = error,
-            // Another resource may create what is missing, and may not be allowed to make changes
-            // either.
+            // In a dry run, a missing prerequisite is not an error: another resource may create it
+            // in a real run.
             Err(Trouble::Lacking(what)) if !job.apply => return Ok(Outcome::WouldChange(what)),
             Err(Trouble::Lacking(what)) => {
                 return Err(format!("{}: {what}", shown(path, wanted.directory)));
@@ -94,8 +94,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
         job.ways.forget();
-        // Do not keep this directory. The next attempt opens its own, and an error there is not a
-        // race.
+        // Do not cache this directory. The next attempt then opens it again, and does not mistake a
+        // real error for a race.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {
@@ -209,7 +209,7 @@ fn resolve(wanted: &Wanted) -> Result<Ids, String> {
 }
 
 fn user_id(owner: &str) -> Result<u32, String> {
-    // Numbers are never user names, and a lookup takes long.
+    // Use a number as the ID without a slow lookup. Numbers are never user names.
     if let Ok(uid) = owner.parse() {
         return number("owner", uid);
     }
@@ -222,7 +222,7 @@ fn user_id(owner: &str) -> Result<u32, String> {
     }
 }
 
-/// The kernel takes the highest number for "unchanged", so it can never be set.
+/// Rejects the highest ID, which the kernel interprets as "unchanged".
 fn number(field: &str, id: u32) -> Result<u32, String> {
     match id {
         u32::MAX => Err(format!("{id} is not a valid ID; choose another `{field}`")),

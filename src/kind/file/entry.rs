@@ -1,7 +1,7 @@
 //! Checks and changes one name in one directory, with as few system calls as possible.
 //!
-//! A symbolic link at the name is not followed. Content is written to a temporary file beside it,
-//! which replaces it when it is complete.
+//! A symbolic link at the name is not followed. Content is written to a temporary file in the same
+//! directory. The complete file is then renamed into place.
 
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
@@ -42,8 +42,8 @@ const BLOCK: u64 = 512;
 /// The umask for new files without a declared mode.
 const USUAL_MASK: u32 = 0o022;
 
-/// From this size on, the agent may be killed during a copy. So a larger file gets a name only when
-/// it is complete.
+/// The size from which a file gets a name only when it is complete. If the agent is killed during a
+/// long copy, no partial file remains.
 const LONG: u64 = 1 << 20;
 
 /// The type of the object at a name.
@@ -155,7 +155,7 @@ impl<'a> DirEntry<'a> {
         Ok(true)
     }
 
-    /// Whether the file holds exactly this. The caller has seen that it is as long.
+    /// Whether the file has exactly this content. The caller has already compared the sizes.
     pub(in crate::kind) fn holds(&self, content: &[u8]) -> io::Result<bool> {
         if content.is_empty() {
             return Ok(true);
@@ -210,9 +210,10 @@ impl<'a> DirEntry<'a> {
         Ok(readlinkat(self.dir, self.name)?)
     }
 
-    /// Replaces the object here, unless it is a directory, by a complete file. `room` is called
-    /// immediately before that, to remove an obstacle. If the file is not `new`, it keeps the other
-    /// attributes of the old one. This does not wait for the disk: see `docs/design.md`.
+    /// Replaces the object here by a complete file. The object must not be a directory. `room` is
+    /// called immediately before the replacement, to remove an obstacle. If the file is not `new`,
+    /// it keeps the other attributes of the old one. This does not wait for the disk: see
+    /// `docs/design.md`.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,
@@ -248,7 +249,7 @@ impl<'a> DirEntry<'a> {
         if is_ours_alone(rights) { mover.announced(&name, put) } else { put() }
     }
 
-    /// Replaces the object here, unless it is a directory, by a link.
+    /// Replaces the object here by a link. The object must not be a directory.
     pub(in crate::kind) fn link(
         &self,
         target: &Path,
@@ -325,14 +326,15 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
     Ok((file, found))
 }
 
-/// Whether no other user can write to a file with these rights before it is moved into place. The
-/// kernel's report about the move is ignored, so such a change would not be noticed.
+/// Whether these rights keep other users from writing to a file before it is moved into place. The
+/// agent would not notice such a write, because it ignores the kernel's report about its own move.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
 
-/// Some file systems report success but change nothing. The resource would repeat the step forever.
+/// Fails if the file system reported success but changed nothing. Otherwise the resource would
+/// repeat the step forever.
 fn stuck(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());
@@ -371,8 +373,8 @@ fn pour(from: &mut File, to: &mut File, bytes: u64, cancel: &CancellationToken) 
     ends(from)
 }
 
-/// If the current position is in a hole, skips the hole and returns its length first. Otherwise
-/// returns the length of the data there second, up to `left` bytes.
+/// Measures the next section of the file, up to `left` bytes. Skips a hole and returns
+/// `(length, 0)` for it. Returns `(0, length)` for data.
 fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     let start = file.stream_position()?;
     let end = start + left;
@@ -435,9 +437,9 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
-/// The mode for a new object without a declared mode, if it must be changed. `first` is the mode
-/// that it was created with. The result is the same for an agent that runs as a service and in any
-/// shell. Bits from the directory's default access list stay, but the umask is ignored.
+/// The default mode for a new object, or `None` if the object needs no change. `first` is the mode
+/// that it was created with. The umask is ignored, so the result does not depend on how the agent
+/// was started. Bits from the directory's default access list stay.
 fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {
@@ -508,7 +510,8 @@ mod tests {
                 let rights = Rights { ids: Ids::default(), mode: Some(0o640) };
                 place.replace(filling, rights, true, || Ok(()), &MoveAnnouncer::default())
             });
-            // This is more than a pipe holds, so some of it has already been copied.
+            // The data is larger than the pipe's buffer, so the copy has started when this write
+            // returns.
             to.write_all(&half).unwrap();
             assert_eq!(names(), 0);
             to.write_all(&half).unwrap();

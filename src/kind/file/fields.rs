@@ -87,7 +87,7 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
     let path = result_path(id.name(), fields);
     if let Some(message) = too_long(&path) {
         errors.push(FieldError { field: None, message, help: Some("choose a shorter one".into()) });
-        // A path that causes no further messages.
+        // Return a placeholder path that causes no further messages.
         return if path.ends_with('/') { "/long/".to_owned() } else { "/long".to_owned() };
     }
     if !path.starts_with('/') {

@@ -45,7 +45,7 @@ impl<'a> Job<'a> {
 /// Why a run failed.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// Something is missing that another resource may create. Nothing was changed.
+    /// A prerequisite is missing, which another resource may create. Nothing was changed.
     Lacking(String),
     /// A step failed because another program changed the path after it was checked.
     Raced(String),

@@ -19,7 +19,7 @@ use super::root::{ENTRIES_MAX, Root};
 use super::spared::Spared;
 use super::tree::{self, Form, Found, Step, Terms, Thing, Want};
 
-/// A source directory and what lies in it.
+/// A source directory and its entries.
 pub(super) struct Source {
     path: PathBuf,
     root: Root,
@@ -74,12 +74,12 @@ impl Mirror<'_> {
         } else {
             lexically_below(self.path, job.managed)
         };
-        // Until all exports of other hosts are known, nothing is purged. The resource runs again
-        // then.
+        // Purge only when all exports of other hosts are known. The resource runs again at that
+        // point.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };
-        let cannot = |error| failed(self.path, "look at it", &error);
+        let cannot = |error| failed(self.path, "access it", &error);
         let root = self.place.map(|place| place.enter().and_then(Root::of));
         let mut root = root.transpose().map_err(cannot)?;
         let found = match &mut root {
@@ -237,7 +237,8 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // A directory that stays may be a mount point. One that is removed must not be.
+                // Check for a bind mount only if the directory may be removed. A wanted directory
+                // may be a mount point.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));

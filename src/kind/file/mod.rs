@@ -61,7 +61,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "state",
         ty: FieldType::Str,
-        doc: "`exists`, `absent` or `undefined`, the default: create it only if its content is set",
+        doc: "`exists`, `absent` or `undefined` (default: create it only if its content is set)",
     },
     FieldDef {
         name: "content",
@@ -137,7 +137,7 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("file", FIELDS, build)
 };
 
-/// A link does not read its `source`.
+/// The fields that name input files. A link does not read its `source`.
 fn inputs(fields: &Fields) -> &'static [&'static str] {
     match flag(fields, "symlink") {
         true => &["fragments", "template"],
@@ -160,7 +160,7 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let mut aspects = Vec::new();
-    // Several trees can be copied into one directory.
+    // The sources of trees do not conflict: several trees can be copied into one directory.
     let tree = flag(fields, "recurse");
     for (name, value) in fields {
         aspects.extend(match (name, value) {

@@ -125,7 +125,7 @@ enum Form {
     AnyFile,
 }
 
-/// The IDs of owner and group. Absent ones stay unchanged.
+/// The IDs of owner and group. `None` leaves the ID unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kind) struct Ids {
     pub(in crate::kind) uid: Option<u32>,
@@ -140,7 +140,7 @@ pub(in crate::kind) struct Attributes {
     pub(in crate::kind) mode: u32,
 }
 
-/// The wanted owner, group and mode as numbers. A copy gets the mode of its source unless one is
+/// The wanted owner, group and mode as numbers. A copy gets the mode of its source unless a mode is
 /// declared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kind) struct Rights {
@@ -278,8 +278,8 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker who made it gains nothing. Replacing a link,
-        // or a file where a link is wanted, loses no more data than rewriting a file.
+        // The link itself is replaced, so an attacker who made it gains nothing. These replacements
+        // need no `force`, because they lose no more data than rewriting a file.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -306,7 +306,7 @@ pub(super) fn plan(
     }
 }
 
-/// Whether an object of another type may be removed, because another object replaces it.
+/// Whether an existing object of the wrong type may be removed to make room for the wanted object.
 fn replaces(wanted: &Wanted) -> bool {
     wanted.force && wanted.makes()
 }

@@ -1,8 +1,8 @@
 //! An open directory, and everything below it by relative path.
 //!
-//! No symbolic link below the directory is followed, regardless of its owner and of when it is
-//! created: each part of a path is opened relative to the directory before it. Nothing on another
-//! file system is removed.
+//! No symbolic link below the directory is followed, no matter who creates the link, or when. Each
+//! part of a path is opened relative to the directory before it. Nothing on another file system is
+//! removed.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
@@ -23,7 +23,7 @@ use crate::kind::directory::{TEMPORARY, passage};
 /// The highest number of entries in a tree. Each entry needs memory during a run.
 pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;
 
-/// An open directory, even if it was moved.
+/// An open directory. The handle stays valid if the directory is moved.
 pub(in crate::kind) struct Root {
     top: OwnedFd,
     /// The file system that it lies on.
@@ -114,8 +114,8 @@ impl Root {
         }
     }
 
-    /// The names in a directory, including the agent's own temporary files. Those must not prevent
-    /// the removal of a directory.
+    /// The names in a directory, including the agent's own temporary files. Temporary files must
+    /// not prevent the removal of a directory.
     pub(in crate::kind) fn all_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let handle = openat(self.directory(path)?, ".", flags, Mode::empty())?;
@@ -163,14 +163,16 @@ impl Root {
     }
 }
 
-/// Opens a directory only for access to its entries. With `stay`, a mount point counts as busy.
+/// Opens a directory only for access to its entries. With `stay`, fails with `EBUSY` at a mount
+/// point.
 fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> {
     let flags = passage() | OFlag::O_NOFOLLOW;
     if stay {
         let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV);
         match openat2(dir, name, how) {
             Err(Errno::EXDEV) => return Err(Errno::EBUSY),
-            // Without this call, other file systems can still be detected by their IDs.
+            // Fall back to `openat` if `openat2` is not available. Other file systems can still be
+            // detected by their device IDs.
             Err(Errno::ENOSYS | Errno::EPERM) => {}
             entered => return entered,
         }

@@ -420,7 +420,7 @@ async fn runs_open_a_directory_once_and_again_after_its_removal() {
     changed(scene.run("d/a", &content).await);
     fs::rename(scene.path("d"), scene.path("moved")).unwrap();
     changed(scene.run("d/b", &content).await);
-    assert!(scene.path("moved/b").exists(), "it is the directory that was opened for the first");
+    assert!(scene.path("moved/b").exists(), "the directory of the first run is reused");
     fs::remove_dir_all(scene.path("moved")).unwrap();
     fs::create_dir(scene.path("d")).unwrap();
     changed(scene.run("d/c", &content).await);

@@ -125,9 +125,9 @@ impl Step {
 /// The reason why there is no safe plan. Messages show it after the path.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
-    #[error("is a directory, but not in the source; add `force: true` to replace it")]
+    #[error("is a directory, but its source is not; add `force: true` to replace it")]
     IsDirectory(PathBuf),
-    #[error("is not a directory, but is one in the source; add `force: true` to replace it")]
+    #[error("is not a directory, but its source is; add `force: true` to replace it")]
     NotDirectory(PathBuf),
     #[error("is a device, socket or pipe; remove it, or add `force: true` to replace it")]
     IsSpecial(PathBuf),
@@ -200,8 +200,7 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // Replacing a link, or a file where a link is wanted, loses no more data than rewriting a
-        // file.
+        // These replacements need no `force`, because they lose no more data than rewriting a file.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }
@@ -226,8 +225,8 @@ fn one(
     Ok(())
 }
 
-/// The permissions of the source. An existing directory also keeps its special bits, with which it
-/// may pass on its group.
+/// The permissions of the source. An existing directory also keeps its special bits, such as
+/// set-group-id.
 fn mode_of(there: Attributes, want: &Want) -> u32 {
     let special = match want.form {
         Form::Directory => there.mode & 0o7000,

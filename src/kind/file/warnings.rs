@@ -32,7 +32,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let help = "name each file, or purge their directory with `purge: true`";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
-    // Templates of other programs are normal content.
+    // Warn only about quorate's own variables. Templates of other programs are normal content.
     let ours = |content: &&str| {
         content.split("{{").skip(1).any(|inside| {
             let inside = inside.trim_start();
@@ -48,7 +48,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     doubts
 }
 
-/// The common mode that `mode` stands for, if it is that mode written as a decimal number.
+/// The common octal mode whose decimal form is `mode`, for example 0644 for 420.
 pub(super) fn meant_mode(mode: &str) -> Option<String> {
     let decimal = mode.parse::<u32>().ok().filter(|_| !mode.starts_with('0'))?;
     let as_octal = u32::from_str_radix(mode, 8).ok();

@@ -1,5 +1,5 @@
-//! Formats messages for systemd's journal and for syslog, and sends them. It never waits: if a
-//! socket is full, that is an error.
+//! Formats messages for systemd's journal and for syslog, and sends them. Sending never blocks; it
+//! fails if the socket is full.
 
 use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;

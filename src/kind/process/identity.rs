@@ -1,12 +1,12 @@
-//! The user and group that a process runs as. If the agent may not switch to them, that is an
-//! error.
+//! The user and group that a process runs as. The run fails if the agent may not switch to them.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, Uid, User};
 
-/// The settings that a process needs to run as a user and group. Absent settings are already right.
+/// The settings that a process needs to run as a user and group. `None` means that the process
+/// keeps the agent's setting.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) uid: Option<u32>,
@@ -53,7 +53,7 @@ pub(super) async fn of(user: Option<String>, group: Option<String>) -> Result<Id
     };
     tokio::task::spawn_blocking(look)
         .await
-        .map_err(|error| format!("the search for its user ended early: {error}"))?
+        .map_err(|error| format!("the user lookup ended early: {error}"))?
 }
 
 fn account(name: &str) -> Result<Account, String> {

@@ -219,8 +219,8 @@ async fn drain(pumps: &mut JoinSet<()>) {
     let drained = timeout(DRAIN_LIMIT, async { while pumps.join_next().await.is_some() {} }).await;
     if drained.is_err() {
         tracing::debug!("a background process keeps the output of its command open");
-        // Without a reader, a process that stays in the background would be killed by its next
-        // output.
+        // Keep reading in the background. Without a reader, the next output of a background process
+        // would kill that process.
         pumps.detach_all();
     }
 }
@@ -288,7 +288,7 @@ impl Running {
         }
         // The agent's own token for the cluster must not reach other programs.
         command.env_remove("QUORATE_TOKEN");
-        // The same applies to the socket on which systemd waits for reports of the agent.
+        // Other programs must not use the agent's systemd notification socket either.
         command.env_remove("NOTIFY_SOCKET");
         command.args(&line.args).envs(&line.env).process_group(0).kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -355,7 +355,8 @@ impl Group {
         self.leader.is_some_and(|leader| killpg(leader, None) != Err(Errno::ESRCH))
     }
 
-    /// Call this after the leader was reaped, because another group may get its ID from then on.
+    /// Stops all further signals to the group. Call this after the leader was reaped, because
+    /// another group may then get the same ID.
     fn disarm(&mut self) {
         self.leader = None;
     }

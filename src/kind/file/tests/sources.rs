@@ -62,7 +62,7 @@ async fn source_tree_is_copied_and_repaired() {
     assert_eq!(changed(scene.go("dst/", TREE).await), "f written, link created");
     assert_eq!(scene.go("dst/", TREE).await, Ok(Outcome::Unchanged));
     fs::remove_file(scene.path("src/f")).unwrap();
-    assert_eq!(scene.go("dst/", TREE).await, Ok(Outcome::Unchanged), "nothing goes unasked");
+    assert_eq!(scene.go("dst/", TREE).await, Ok(Outcome::Unchanged), "only a purge removes files");
     assert_eq!((scene.read("dst/f"), scene.read("dst/mine")), ("one".into(), "not ours".into()));
 }
 
@@ -133,7 +133,7 @@ async fn link_in_the_destination_is_never_followed() {
     let fields = [TREE, &[("force", "true")]].concat();
     scene.go("dst/", &fields).await.unwrap();
     assert_eq!(scene.read("out/script"), "untouched");
-    assert_eq!(scene.names().len(), 3, "nothing else came");
+    assert_eq!(scene.names().len(), 3, "nothing else was created");
     assert_eq!(
         (scene.read("dst/f"), scene.read("dst/sub/script")),
         ("one".into(), "#!/bin/sh\n".into())
@@ -285,7 +285,7 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     let version = [("source", "/proc/version")];
     assert_eq!(changed(scene.go("v", &version).await), "created");
     assert_eq!(scene.read("v"), fs::read_to_string("/proc/version").unwrap());
-    assert_eq!(scene.go("v", &version).await, Ok(Outcome::Unchanged), "it comes to rest");
+    assert_eq!(scene.go("v", &version).await, Ok(Outcome::Unchanged), "it converges");
     fs::write(scene.path("v"), "").unwrap();
     changed(scene.go("v", &version).await);
     // The system always reports the size of one memory page for this file.

@@ -73,7 +73,7 @@ fn purge_removes_only_unwanted_entries() {
     assert_eq!(words(&there, &wants, &Terms::default()).unwrap(), "");
     let purge = Terms { purge: true, ..Terms::default() };
     let all = "d/old removed, e removed, l removed, p removed";
-    assert_eq!(words(&there, &wants, &purge).unwrap(), all, "not what is mounted");
+    assert_eq!(words(&there, &wants, &purge).unwrap(), all, "mount points stay");
 }
 
 #[test]
@@ -325,8 +325,7 @@ proptest! {
         prop_assert_eq!(plan(&survey(&model, &source), &wants, &terms), Ok(vec![]));
     }
 
-    /// Without `force`, no entry of another type is removed: either the plan is rejected, or no
-    /// directory is removed without a purge.
+    /// Without `force` and `purge`, a plan is either rejected or removes nothing.
     #[test]
     fn without_force_and_purge_nothing_is_removed(before in trees(true), source in trees(false)) {
         let steps = plan(&survey(&before, &source), &wants(&source), &Terms::default());
