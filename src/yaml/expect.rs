@@ -1,4 +1,4 @@
-//! Reads a value of the expected type, or reports which other type it has.
+//! Reads a value of the expected type, or reports the type that was found.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -106,7 +106,7 @@ pub(super) fn field(
     found
 }
 
-/// The kind with this name. `lead` is the start of the error message if there is none.
+/// The kind with this name. `lead` is the start of the error message if the kind is unknown.
 pub(super) fn kind<'a>(
     kinds: &[&'a Kind],
     lead: &str,

@@ -41,7 +41,8 @@ impl Findings {
         }
     }
 
-    /// The number of errors so far. If it is larger later, there was an error in between.
+    /// The number of errors so far. Compare two results to find out whether an error occurred in
+    /// between.
     pub(super) fn mark(&self) -> usize {
         self.errors
     }
@@ -77,8 +78,8 @@ fn capital(sentence: &str) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// Shortens a text that is too long in the middle, because the mistake is often described at its
-/// end.
+/// Removes the middle of a text that is too long. The end stays, because it often describes the
+/// mistake.
 fn shorten(text: &mut String) {
     const END: usize = MESSAGE_MAX / 4;
     let Some((start, _)) = text.char_indices().nth(MESSAGE_MAX - END) else { return };

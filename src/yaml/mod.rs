@@ -1,8 +1,8 @@
 //! Reads a graph file. Converts its text to a [`Program`], and finds all mistakes with their
 //! positions.
 //!
-//! Unknown content is always an error. mgmt silently ignores a misspelt key, a second document and
-//! every `meta:`.
+//! Unknown content is always an error. In contrast, mgmt silently ignores a misspelt key, a second
+//! document and every `meta:`.
 
 use crate::diag::{self, Diagnostic};
 use crate::graph::Program;

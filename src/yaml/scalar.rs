@@ -40,7 +40,7 @@ pub(super) fn text(name: &str, node: &Node, sink: &mut Findings) -> Option<Strin
     }
 }
 
-/// Reports characters from pasted text that look like other ones.
+/// Reports characters from pasted text that look like normal characters.
 fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
     const QUOTES: [char; 8] = [
         '\u{201c}', '\u{201d}', '\u{201e}', '\u{201f}', '\u{2018}', '\u{2019}', '\u{201a}',
@@ -174,7 +174,7 @@ fn real(text: &str) -> Option<f64> {
     if !text.bytes().all(written) || !text.bytes().any(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    // A text with a leading zero that is not an octal number is not a fraction either.
+    // Reject an invalid octal number such as `09`, instead of reading it as a decimal number.
     if !text.contains(['.', 'e', 'E']) {
         return None;
     }

@@ -3,7 +3,7 @@
 //! The lines from the first to the last changed resource are read as a separate list. They follow
 //! the same keys at the same indentation as in the whole text, so that the parser is in the same
 //! state. If the lines are not exactly a list of resources without mistakes and warnings, the whole
-//! text must be read. That also finds the position of each mistake.
+//! text must be read. Reading the whole text also finds the position of each mistake.
 
 use std::ops::Range;
 
@@ -24,9 +24,8 @@ use crate::yaml::tree::parser;
 pub struct Edit {
     /// The new versions of the changed resources.
     pub resources: Vec<ResourceSpec>,
-    /// Whether these are the same resources as before, in the same order, without `hosts`, with the
-    /// same export settings and the same senders. Then nothing has changed between the parts of the
-    /// program.
+    /// Whether the edit leaves all relations within the program unchanged. This requires the same
+    /// resources in the same order, no `hosts`, the same export settings and the same senders.
     pub in_place: bool,
     replaced: Range<usize>,
     starts: Vec<usize>,
@@ -34,8 +33,8 @@ pub struct Edit {
     shift: Shift,
 }
 
-/// The edit that turns `program`, which was read from `old`, into the program of `new`. `None` if
-/// the whole text must be read.
+/// Computes the edit from the text `old` to the text `new`. `program` was read from `old`. Returns
+/// `None` if the whole text must be read.
 pub fn edit(old: &str, program: &Program, seams: &Seams, new: &str) -> Option<Edit> {
     edit_with(kind::all(), old, program, seams, new)
 }
@@ -65,8 +64,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // The kinds had no messages about the other resources. Otherwise there would be no positions to
-    // cut at.
+    // Build only the changed resources. The other resources had no messages, because only a text
+    // without messages can be cut.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {
@@ -78,7 +77,7 @@ pub(crate) fn edit_with(
 }
 
 impl Edit {
-    /// Updates the program and the positions of the old text to the new one.
+    /// Applies the edit to the program and to the positions where the text can be cut.
     pub fn apply(self, program: &mut Program, seams: &mut Seams) {
         let Edit { resources, replaced, starts, values, shift, .. } = self;
         let (first, count) = (replaced.start, resources.len());
@@ -135,15 +134,15 @@ struct Cut<'a> {
     old: Range<usize>,
     /// This part in the new text.
     text: &'a str,
-    /// The two lines that are added before it for the parser.
+    /// The two lines that are added before this part for the parser.
     context: String,
-    /// The line that is added after it for the parser: an empty entry, or nothing at the end of the
-    /// text.
+    /// The line that is added after this part for the parser: an empty entry, or nothing at the end
+    /// of the text.
     end: String,
 }
 
 impl<'a> Cut<'a> {
-    /// The shift from positions in the parsed part to those in the whole text. `before` is the
+    /// The shift from positions in the parsed part to positions in the whole text. `before` is the
     /// previous version of the first resource.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;

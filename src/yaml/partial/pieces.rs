@@ -1,10 +1,11 @@
 //! Cuts a large text into pieces, reads them independently, and joins the results.
 //!
-//! The format of the lines suggests where to cut, and the parser confirms it. For the parser, each
-//! piece gets the keys of its first entry before it, and an empty entry after it. If the parser
-//! returns that entry as the last one of the same list, at the same indentation, it would read the
-//! next piece in the same state as in the whole text. If there is anything unexpected or wrong, the
-//! whole text must be read. That also finds the position of each mistake.
+//! The format of the lines suggests where to cut, and the parser confirms each cut. Each piece is
+//! parsed with the parent keys of its first entry prepended and an empty entry appended. A cut is
+//! valid if the empty entry ends up last in the expected list, at the same indentation. The parser
+//! then starts the next piece in the same state as in the whole text. If there is anything
+//! unexpected or wrong, the whole text must be read. Reading the whole text also finds the position
+//! of each mistake.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -40,7 +41,7 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level keys that start in it, and the kinds.
+    /// The top-level keys and the kinds that start in this piece.
     keys: Vec<String>,
     kinds: Vec<String>,
     /// Whether it starts inside a list of resources.

@@ -60,7 +60,7 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
         names.check_end(&one.receive.from, one.from_span, sink);
     }
     let stated = graph::stated_edges(program);
-    // A resource that receives from itself was reported where it was read.
+    // Skip a resource that receives from itself. This mistake was already reported.
     let edges: Vec<EdgeSpec> = stated
         .into_iter()
         .enumerate()
@@ -85,7 +85,7 @@ fn unique<'a>(
             Entry::Vacant(place) => {
                 place.insert(Place { span: spec.span, chosen: spec.hosts.is_some() });
             }
-            // They may exist on different hosts.
+            // Resources with `hosts` may share a name, because they may exist on different hosts.
             Entry::Occupied(first) if first.get().chosen || spec.hosts.is_some() => {}
             Entry::Occupied(first) => {
                 let twice = Diagnostic::error(spec.span, message(spec));

@@ -45,7 +45,7 @@ impl Reader<'_> {
                 "to" => (given[1], ends[1]) = (true, self.end("to", value, sink)),
                 _ => {
                     sink.unknown_key("", key, " in an edge", KEYS);
-                    // A misspelt key is not reported as missing, too.
+                    // Do not report a misspelt key a second time as a missing key.
                     match nearest(&key.text, KEYS) {
                         Some("from") => given[0] = true,
                         Some("to") => given[1] = true,

@@ -85,7 +85,7 @@ pub(crate) fn says_ready(entries: &[Entry]) -> Option<Span> {
     found.map(|one| one.value.span)
 }
 
-/// Reads the lifetime and the start of the publication.
+/// Reads when an export expires, or when it is published.
 fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let Some(text) = scalar::text(name, value, sink) else { return };
     let (words, help) = match (name, Lifetime::parse(&text), text.as_str()) {

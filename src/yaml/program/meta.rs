@@ -1,7 +1,7 @@
 //! Reads the meta parameters of a resource.
 //!
 //! An unknown parameter is an error. Otherwise, a misspelt `noop` would let a resource make changes
-//! that should only be checked.
+//! although the user wanted a dry run.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

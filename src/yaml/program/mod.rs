@@ -45,8 +45,8 @@ pub(super) struct Parts {
     pub(super) named: Option<bool>,
 }
 
-/// Reads each part separately. The document is dropped part by part, because it is larger than the
-/// program if there are many resources.
+/// Reads each part separately. The document is dropped part by part, to save memory: with many
+/// resources, it is larger than the program.
 pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Parts {
     let (mut program, mut shelf) = (Program::default(), ReadSoFar::default());
     let shape = "with `graph: NAME` and `resources:`";
@@ -62,7 +62,7 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
             }
             "comment" => {}
             "resources" => resources(kinds, value, &mut program, &mut shelf, sink),
-            // Read these later, when all unknown kinds have been reported.
+            // Read the edges later, when all unknown kinds have been reported.
             "edges" => edges.push(value),
             "collect" => rules::read(kinds, &value, &mut program.collect, sink),
             "remote" => {

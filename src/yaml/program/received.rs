@@ -21,7 +21,7 @@ pub(crate) fn read(
     sink: &mut Findings,
 ) -> BTreeMap<String, ReceiveSpec> {
     let mut found = BTreeMap::new();
-    let shape = "of fields, each with `kind`, `name` and `key` of what is sent";
+    let shape = "of fields, each with `kind`, `name` and `key` of the sent value";
     for Entry { key, value } in expect::map(value, "`recv`", shape, sink).unwrap_or_default() {
         let field = kind.fields().iter().find(|field| field.name == &*key.text);
         if field.is_none() {

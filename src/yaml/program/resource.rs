@@ -20,12 +20,12 @@ use crate::yaml::{expect, scalar};
 pub(crate) struct ReadSoFar {
     /// Unknown kinds that were already reported. Edges to them need no second message.
     pub(crate) unknown_kinds: BTreeSet<String>,
-    /// The positions of resources with mistakes in their fields. If the kind then misses a field,
-    /// that may only be a consequence of these mistakes.
+    /// The positions of resources with mistakes in their fields. If the kind reports a missing
+    /// field for such a resource, the earlier mistake may be the cause.
     pub(crate) damaged: BTreeSet<usize>,
-    /// The meta parameters of the last resource. The next one usually has the same.
+    /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,
-    /// The kind of the last resource. The next one usually has the same.
+    /// The kind of the previous resource. The next resource can usually share it.
     kind: Option<Arc<str>>,
 }
 

@@ -1,5 +1,5 @@
 //! Kinds, fields and meta parameters of mgmt that quorate does not support. They are reported by
-//! name. A test finds entries that are supported by now.
+//! name. A test fails if a listed entry has become supported.
 
 /// Kinds that mgmt's YAML files use.
 const KINDS: [&str; 15] = [

@@ -63,7 +63,7 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
     rules
 }
 
-/// Reports full rules that never get an export, because an earlier rule selects all of them.
+/// Reports full rules that never get an export, because an earlier rule selects all their exports.
 fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };
@@ -127,7 +127,8 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
         }
     }
     let Some((kind, kind_span)) = kind else {
-        // Another message may already be about the misspelt key.
+        // Report the missing key only if there is no other error, which may be about a misspelling
+        // of this key.
         if sink.mark() == before {
             sink.add(Diagnostic::error(item.span, format!("{rule}: `kind` is missing")));
         }

@@ -87,7 +87,7 @@ fn is_id(text: &str) -> bool {
 struct Reader<'a> {
     kinds: &'a [&'a Kind],
     lead: String,
-    /// The known kinds among those that the rule selects.
+    /// The kinds that the rule selects, without unknown kinds.
     of: Vec<&'a Kind>,
     sink: &'a mut Findings,
 }

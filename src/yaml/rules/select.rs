@@ -24,7 +24,7 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             if let Some(why) = wrong.first().filter(|_| wrong.len() == names.len()) {
                 return refuse(lead, why, value, sink);
             }
-            // The other names still apply.
+            // Only warn about invalid names, because the valid names still apply.
             for why in wrong {
                 sink.add(Diagnostic::warning(value.span, format!("{lead}: {why}")));
             }
@@ -206,7 +206,8 @@ fn chooses(matcher: &Matcher) -> bool {
     match matcher {
         Matcher::Is(_) => true,
         Matcher::Glob(text) => text.chars().any(char::is_alphanumeric),
-        // If a regular expression matches texts that are no host names, it matches any name.
+        // A regular expression that matches one of these arbitrary texts is assumed to match every
+        // host.
         Matcher::Regex(_) => ["\u{1}", "a", "zz-9.q"]
             .iter()
             .all(|anything| Pattern::new(matcher).is_ok_and(|pattern| !pattern.matches(anything))),

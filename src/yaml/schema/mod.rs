@@ -25,7 +25,7 @@ const META: [(&str, &str, &str); 12] = [
     ("delay", "int", "milliseconds between a failed run and its retry"),
     ("limit", "rate", "how many events per second may cause runs; default: no limit"),
     ("noop", "bool", "only check the resource, and change nothing"),
-    ("poll", "int", "run at this interval in seconds, instead of watching for changes; 0 watches"),
+    ("poll", "int", "seconds between two runs; 0 (the default) watches for changes instead"),
     ("retry", "int", "how often a failed run is retried; -1 retries until it succeeds"),
     ("retryreset", "bool", "a successful run resets the retry count; default: true"),
     ("rewatch", "bool", "a new version of the graph restarts the resource if it has failed"),
@@ -148,7 +148,8 @@ fn scalar(doc: &str) -> Value {
     json!({"type": ["string", "number", "boolean", "null"], "description": doc})
 }
 
-/// Editors read YAML 1.2, in which some spellings of 1.1 are texts.
+/// The schema of a boolean. It also lists the YAML 1.1 spellings, which editors with YAML 1.2 read
+/// as text.
 fn truth() -> Value {
     json!({"anyOf": [
         {"type": ["boolean", "null"]},

@@ -83,9 +83,9 @@ pub(super) fn term(key: &str) -> Value {
         }
         "lifetime" => json!({"type": ["string", "null"],
             "pattern": "^(session|permanent|[0-9]+[smhd])$",
-            "description": "when the export expires: `session` with its host, `permanent` \
-                only if it is withdrawn, or this time after the host was last present, for \
-                example `10m`"}),
+            "description": "when the export expires: `session` when its host goes away, \
+                `permanent` never; a duration such as `10m` starts when the host was last \
+                present"}),
         "when" => json!({"enum": ["ready", "declared", null],
             "description": "when to publish: `ready` after the resources before it have succeeded, \
                 `declared` immediately"}),
@@ -152,7 +152,7 @@ fn rule_key(key: &str) -> Value {
         "expect" => {
             let one = |key: &str| match key {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",
-                    "description": "the largest sudden drop in their number, such as `50%`"}),
+                    "description": "the largest sudden drop in the export count, such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
                     "description": "how long a larger drop is ignored; default: `10m`"}),
                 _ => reference("int", "the lowest or highest number of exports"),
@@ -168,7 +168,9 @@ fn rule_key(key: &str) -> Value {
         "before" => {
             reference("texts", "`KIND[NAME]` or `rule:ID` to run after the collected resources")
         }
-        "notify" => reference("texts", "like `before`, and changes refresh them"),
+        "notify" => {
+            reference("texts", "like `before`, but a change also refreshes the listed resources")
+        }
         "gather" => {
             json!({"type": ["object", "null"], "required": ["kind", "name"],
             "additionalProperties": {},

@@ -8,7 +8,8 @@ use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The highest number of different keys that are shared. This is more than all kinds have fields.
+/// The highest number of different keys that are shared. It exceeds the total number of fields of
+/// all kinds.
 const KEYS_MAX: usize = 1_000;
 
 /// The keys of a map with their positions.

@@ -1,6 +1,6 @@
 //! Rewrites valid YAML that the parser rejects: tabs after a colon, and surrogate pairs as in JSON.
 //!
-//! Callers must check with [`Mended::alters`] that this did not change a scalar value.
+//! Callers must check with [`Mended::alters`] that the rewrite did not change a scalar value.
 
 /// A text in a form that the parser accepts, with the positions of the changes.
 #[derive(Debug, Default)]

@@ -30,7 +30,7 @@ const EXPANDED_BYTES_MAX: usize = 2 * TEXT_BYTES_MAX;
 /// The position of the start of a text.
 const START: Span = Span { start: 0, end: 0, line: 1, column: 1 };
 
-/// What a text holds.
+/// A parsed YAML document.
 pub(crate) struct Document {
     pub(crate) root: Rc<Node>,
     /// Whether it contains no anchor, no alias and no tag.
@@ -54,7 +54,7 @@ pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
 pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Document> {
     let places = Places::of(text);
     if let Some(at) = text.chars().position(|c| c == '\0') {
-        // The parser takes this for the end of the text and would ignore the rest.
+        // The parser would treat a NUL byte as the end of the text and ignore the rest.
         sink.add(Diagnostic::error(places.at(text, at), "a graph file cannot contain a NUL byte"));
         return None;
     }
@@ -83,7 +83,8 @@ pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Documen
     Some(Document { root: root?, is_plain })
 }
 
-/// Parses the text in a form that the parser accepts, if that changes no value.
+/// Rewrites the text to a form that the parser accepts, and parses it. Returns `None` if the
+/// rewrite changes a value.
 fn mended(text: &str, places: &Places, sink: &mut Findings) -> Option<Rc<Node>> {
     let mended = mend::mend(text)?;
     let mut scratch = Findings::default();
@@ -117,7 +118,7 @@ struct Stop;
 struct Builder<'a> {
     sink: &'a mut Findings,
     open: Vec<Open>,
-    /// `None` while the anchored value is incomplete. An alias to it would then be endless.
+    /// `None` while the anchored value is incomplete. An alias to it would then expand forever.
     anchors: HashMap<usize, Option<Rc<Node>>>,
     keys: Keys,
     root: Option<Rc<Node>>,
@@ -359,7 +360,7 @@ impl<'a> Builder<'a> {
     }
 
     fn second_document(&mut self, event: &Event<'_>, span: Span) -> Result<(), Stop> {
-        // A closing `---` starts an empty document, so nothing is lost.
+        // Accept a final `---`. It starts an empty document, so no content is lost.
         if matches!(event, Event::Scalar(text, ScalarStyle::Plain, 0, None) if text.is_empty()) {
             return Ok(());
         }

@@ -1,15 +1,15 @@
-//! Converts positions in characters, as the parser counts, to bytes and lines, as all other code
-//! does. This does not need a search through the whole text for each position.
+//! Converts the parser's character positions to the bytes and lines that all other code uses. An
+//! index avoids a search through the whole text for each position.
 
 use std::cell::Cell;
 
 use crate::diag::Span;
 
 /// The byte positions of characters and lines. Only one in [`STRIDE`] characters is stored, so that
-/// a text with only line breaks does not need many times its size.
+/// the index stays small even for a text that consists of line breaks.
 pub(crate) struct Places {
     marks: Vec<Mark>,
-    /// The last requested character. The next request is usually for one soon after it.
+    /// The last requested character. The next request is usually for a character shortly after it.
     last: Cell<(usize, Mark)>,
 }
 

@@ -4,8 +4,9 @@
 //! Each line is an entry of a map or an item of a list. Its value is a word, a quoted text on the
 //! same line, or a map of words in braces. There are no comments, no empty lines and only ASCII
 //! characters. Most generated files look like this. The YAML parser needs 150 instructions for each
-//! byte, which would be most of the start time. It still reads all other texts, including those
-//! with mistakes. Both parsers return the same tree with the same positions. A test compares them.
+//! byte, which would be most of the start time. The YAML parser still reads all other texts,
+//! including those with mistakes. Both parsers return the same tree with the same positions. A test
+//! compares them.
 
 use std::borrow::Cow;
 
@@ -105,7 +106,7 @@ impl<T: Taker> Lines<'_, T> {
             }
             Wanted::Below(above) => {
                 // The dashes of a list may be in the same column as its key. The position of the
-                // list is then that of its first item.
+                // list is then the position of its first item.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }
@@ -220,7 +221,7 @@ fn is_words(text: &str) -> bool {
     text.split(' ').all(is_word)
 }
 
-/// The content of a text in single quotes, if it contains none itself.
+/// The content of a text in single quotes, if it contains no further single quote.
 fn single(text: &str) -> Option<&str> {
     let inside = text.strip_prefix('\'')?.strip_suffix('\'')?;
     inside.bytes().all(|byte| is_shown(byte) && byte != b'\'').then_some(inside)

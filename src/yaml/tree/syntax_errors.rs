@@ -3,8 +3,7 @@
 
 use crate::diag::{Diagnostic, Span};
 
-/// The name of a character that looks like a space or is invisible, but has no such meaning in
-/// YAML.
+/// The name of a character that looks like a space or is invisible, but is not white space in YAML.
 pub(crate) fn invisible(c: char) -> Option<&'static str> {
     Some(match c {
         '\u{a0}' => "a no-break space",
@@ -20,7 +19,7 @@ pub(crate) fn invisible(c: char) -> Option<&'static str> {
     })
 }
 
-/// The text with escapes in place of such characters.
+/// The text with escapes in place of invisible characters.
 pub(crate) fn shown(text: &str) -> String {
     if text.is_ascii() {
         return text.to_owned();
@@ -32,7 +31,7 @@ pub(crate) fn shown(text: &str) -> String {
     text.chars().map(escaped).collect()
 }
 
-/// The name of the first such character in a text, for people.
+/// The name of the first invisible character in a text, for people.
 pub(crate) fn named(text: &str) -> Option<String> {
     let found = text.chars().find_map(|c| Some((c, invisible(c)?)));
     found.map(|(c, name)| format!("{name} (U+{:04X})", u32::from(c)))
@@ -72,7 +71,7 @@ struct Line<'a> {
     number: usize,
 }
 
-/// The lines up to this one. Only the last ones are returned, unless all are needed.
+/// The last 50 lines up to the line number `last`. With `usize::MAX`, returns all lines.
 fn lines(text: &str, last: usize) -> Vec<Line<'_>> {
     const BEFORE: usize = 50;
     let mut start = 0;

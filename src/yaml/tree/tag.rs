@@ -5,7 +5,7 @@ use saphyr_parser::{ScalarStyle, Tag};
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// Whether a scalar may have another type than text.
+/// Whether a scalar may have a type other than text.
 pub(crate) fn is_plain(
     style: ScalarStyle,
     tag: Option<&Tag>,
@@ -27,7 +27,7 @@ pub(crate) fn is_plain(
     }
 }
 
-/// Reports all tags except this one of the core schema.
+/// Reports any tag other than the core schema's tag `suffix`.
 pub(crate) fn expect(tag: Option<&Tag>, suffix: &str, span: Span, sink: &mut Findings) {
     let same = |tag: &Tag| tag.is_yaml_core_schema() && tag.suffix == suffix;
     if let Some(tag) = tag.filter(|tag| !same(tag) && !is_unspecific(tag)) {

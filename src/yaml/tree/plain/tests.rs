@@ -6,14 +6,14 @@ use proptest::sample::select;
 use crate::yaml::Findings;
 use crate::yaml::tree::parser::{parsed_document, plain_document};
 
-/// Whether the simple parser accepts the text. Its result must then be equal to that of the YAML
-/// parser, including all positions.
+/// Whether the simple parser accepts the text. Both parsers must then return the same result,
+/// including all positions.
 fn is_taken(text: &str) -> bool {
     let Some(plain) = plain_document(text) else { return false };
     let mut sink = Findings::default();
     let parsed = parsed_document(text, &mut sink);
     assert!(sink.found.is_empty(), "{text:?}: {:?}", sink.found);
-    let parsed = parsed.unwrap_or_else(|| panic!("the parser takes {text:?}, too"));
+    let parsed = parsed.unwrap_or_else(|| panic!("the YAML parser accepts {text:?}, too"));
     assert!(parsed.is_plain, "{text:?}");
     assert_eq!(format!("{:#?}", plain.root), format!("{:#?}", parsed.root), "{text:?}");
     true
@@ -82,7 +82,7 @@ fn ambiguous_text_is_left_to_the_parser() {
     }
 }
 
-/// Parts of lines. Most of them are similar to accepted ones.
+/// Fragments for generated lines. Most resemble input that the simple parser accepts.
 const PARTS: [&str; 22] = [
     "a: b",
     "b: c d",
@@ -108,7 +108,7 @@ const PARTS: [&str; 22] = [
     "j: \"\\\"",
 ];
 
-/// The value at each position that it can have.
+/// Documents with this value in each possible position.
 fn with_value(value: &str) -> [String; 6] {
     [
         format!("a: {value}\n"),
