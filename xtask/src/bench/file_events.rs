@@ -65,14 +65,14 @@ fn next(events: &Inotify, until: Instant) -> anyhow::Result<Vec<InotifyEvent>> {
     }
 }
 
-/// Files in different folders that are to get the same content.
+/// Files in different folders that should all receive the same content.
 pub(super) struct Files {
     events: Inotify,
     all: Vec<(WatchDescriptor, PathBuf)>,
 }
 
 impl Files {
-    /// Each file has an existing folder of its own.
+    /// Watches the files. Each must be in a separate folder that already exists.
     pub(super) fn new(all: Vec<PathBuf>) -> anyhow::Result<Files> {
         let events = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
         let kinds = AddWatchFlags::IN_MOVED_TO | AddWatchFlags::IN_CLOSE_WRITE;
@@ -84,7 +84,7 @@ impl Files {
         Ok(Files { events, all })
     }
 
-    /// Waits until all files have this content; returns the time of each since `began`.
+    /// Waits until all files have this content. Returns how long after `began` each file got it.
     pub(super) fn until_all_hold(
         &self,
         text: &str,

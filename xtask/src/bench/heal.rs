@@ -1,5 +1,5 @@
-//! Measures how soon the agent repairs a managed file, beside the least that any program needs:
-//! wake on inotify, write a draft, rename it.
+//! Measures how soon the agent repairs a managed file. The baseline only waits for inotify, writes
+//! a temporary file and renames it.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -14,11 +14,11 @@ use crate::processes::agent::Agent;
 
 /// The right content of the file.
 const CONTENT: &str = "kept by quorate\n";
-/// The content that damages it.
+/// The wrong content that the benchmark writes into the file.
 const DAMAGE: &str = "edited by hand\n";
 /// The goal for the agent's median.
 const MEDIAN_MAX: Duration = Duration::from_millis(20);
-/// A file that takes longer counts as lost.
+/// Time limit for the repair of the file.
 const LOST: Duration = Duration::from_secs(5);
 /// How long the agent may take to write its file.
 const START: Duration = Duration::from_secs(20);
@@ -34,7 +34,7 @@ pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
     if let (Some(floor), Some(agent)) = (floor.spread, healed.spread) {
         let ratio = agent.median.as_secs_f64() / floor.median.as_secs_f64();
         let verdict = if agent.median < MEDIAN_MAX { "under" } else { "NOT under" };
-        println!("\nthe median is {ratio:.1} times the machine's, and {verdict} {MEDIAN_MAX:?}");
+        println!("\nthe median is {ratio:.1} times the baseline, and {verdict} {MEDIAN_MAX:?}");
     }
     Ok(if healed.lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -48,14 +48,14 @@ struct Measured {
 
 impl Measured {
     fn line(&self, name: &str) -> String {
-        let spread = self.spread.map_or_else(|| "nothing came back".into(), |it| it.to_string());
+        let spread = self.spread.map_or_else(|| "nothing repaired".into(), |it| it.to_string());
         format!("{name:8} {:6} {:4} {spread}", self.rounds, self.lost)
     }
 }
 
 /// Damages the file in each round, and waits until another thread or process has repaired it.
 fn measure(file: &Path, rounds: u32) -> anyhow::Result<Measured> {
-    let folder = file.parent().context("the file lies in no folder")?;
+    let folder = file.parent().context("the file has no parent folder")?;
     let watch = Watcher::new(folder)?;
     let (mut times, mut lost) = (Vec::new(), 0);
     for round in 0..rounds {
@@ -80,7 +80,8 @@ fn is_right(file: &Path) -> bool {
     fs::read_to_string(file).is_ok_and(|text| text == CONTENT)
 }
 
-/// The least that a repair takes: a thread wakes up, compares, writes a draft and renames it.
+/// Measures the fastest possible repair: a thread wakes up, compares the content, writes a
+/// temporary file and renames it.
 fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     const END: &str = "end";
     fs::create_dir(folder).context("cannot make a folder")?;
@@ -108,7 +109,7 @@ fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     })
 }
 
-/// The agent as users run it, with one file.
+/// Measures a normal agent that manages one file.
 fn measure_agent(program: &Path, folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     let managed = folder.join("managed");
     fs::create_dir(&managed).context("cannot make a folder")?;

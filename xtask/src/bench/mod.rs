@@ -1,5 +1,5 @@
-//! `cargo xtask bench`: measures the built agent and, in the same run, what this machine can do at
-//! best.
+//! `cargo xtask bench`: measures the built agent. The same run also measures a baseline, the best
+//! result that is possible on this machine.
 //!
 //! The exit code does not depend on how fast the machine is. It reports whether all work was done.
 
@@ -55,7 +55,7 @@ struct Row {
 
 /// The default number of rounds.
 const ROUNDS: u32 = 100;
-/// The same for clusters, which take seconds each.
+/// The default number of rounds for `cluster`, where each round takes seconds.
 const CLUSTER_ROUNDS: u32 = 20;
 
 const ROWS: [Row; 5] = [
@@ -93,8 +93,8 @@ const ROWS: [Row; 5] = [
     },
 ];
 
-/// A folder for one benchmark. It is not below `/tmp`, where other programs would wake the agents
-/// that watch it.
+/// Creates a folder for one benchmark. It is outside `/tmp`, because changes by other programs
+/// there would wake the agents.
 fn folder() -> anyhow::Result<TempDir> {
     fs::create_dir_all(paths::target())?;
     Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(paths::target())?)
@@ -107,7 +107,7 @@ fn etcd() -> anyhow::Result<PathBuf> {
     fs::canonicalize(etcd).context("there is no such etcd")
 }
 
-/// Rows by name: whether each is measured by default, and what measures it.
+/// For each row: its name, whether it is measured by default, and the function that measures it.
 type Rows<T> = [(&'static str, bool, T)];
 
 /// The named rows, or those that are measured by default.

@@ -28,8 +28,8 @@ pub(super) struct Row {
     pub(super) also: String,
 }
 
-/// The goal of a row: a maximum in its unit on the reference machine, and a maximum ratio to the
-/// limit.
+/// The goal of a row: a maximum value on the reference machine, and a maximum ratio to the
+/// machine's limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Goal {
     name: &'static str,
@@ -72,7 +72,7 @@ const GOALS: [(&str, usize, Goal); 31] = [
     ("G14 idle", ANY, goal("G3", 0.0, None)),
 ];
 
-/// The size of a goal that applies to every size.
+/// Placeholder size for goals that apply to every size.
 const ANY: usize = 0;
 
 const fn goal(name: &'static str, most: f64, ratio: Option<f64>) -> Goal {
@@ -94,7 +94,8 @@ impl Row {
         self.limit.filter(|limit| *limit > 0.0).map(|limit| self.ours / limit)
     }
 
-    /// Whether the figure meets the goal, and whether its ratio to the machine's limit does.
+    /// Describes whether the row meets both parts of its goal: the value, and the ratio to the
+    /// machine's limit.
     fn met(&self, goal: Goal) -> String {
         let yes = |met: bool| if met { "yes" } else { "no" };
         let number = yes(self.ours <= goal.most);
@@ -146,7 +147,7 @@ impl Goal {
     }
 }
 
-/// All rows with a heading. `tools` are the measured other tools.
+/// Formats the rows with a heading. `tools` names the other tools that were measured.
 pub(super) fn lines(rows: &[Row], tools: &[&str]) -> Vec<String> {
     let mut heading = vec!["scenario", "n", "unit", "ours"];
     heading.extend(tools);
@@ -168,7 +169,7 @@ pub(super) fn append_json(rows: &[Row], path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The smallest measured duration that at least so many percent of all do not exceed.
+/// A percentile of the durations, by the nearest-rank method.
 pub(super) fn rank(all: &[Duration], percent: usize) -> Option<Duration> {
     let mut all = all.to_vec();
     all.sort_unstable();
@@ -181,9 +182,9 @@ pub(super) fn rank(all: &[Duration], percent: usize) -> Option<Duration> {
 pub(super) struct Spread {
     /// The smallest.
     pub(super) min: Duration,
-    /// Half are at most this.
+    /// The median.
     pub(super) median: Duration,
-    /// 95 of 100 are at most this.
+    /// The 95th percentile.
     pub(super) p95: Duration,
     /// The largest.
     pub(super) max: Duration,

@@ -1,5 +1,6 @@
-//! Measures how much longer than its critical path a graph of sleeping steps takes. The graphs are
-//! chains, diamonds and fans like those of mgmt's timing examples, scaled down.
+//! Runs graphs whose steps only sleep, and measures by how much the run time exceeds the critical
+//! path. The graphs are chains, diamonds and fans like those of mgmt's timing examples, scaled
+//! down.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,7 @@ use super::table::Spread;
 
 /// The time that stands for ten seconds in mgmt's examples.
 const TEN: Duration = Duration::from_millis(500);
-/// The goal for the excess.
+/// The goal: a graph takes at most this much longer than its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
 /// The largest number of rounds, since a graph takes seconds.
 const ROUNDS_MAX: u32 = 5;
@@ -24,7 +25,7 @@ struct Timing {
     edges: &'static [(&'static str, &'static str)],
     /// Only one step at a time.
     lock: bool,
-    /// The critical path in tens.
+    /// The length of the critical path, in multiples of [`TEN`].
     path: f64,
 }
 

@@ -49,13 +49,13 @@ impl Agent {
         self.folder.join(name)
     }
 
-    /// Replaces its graph file atomically, as editors do. Returns the time.
+    /// Replaces its graph file atomically, as editors do. Returns the time of the change.
     pub(crate) fn graph(&self, text: &str) -> anyhow::Result<Instant> {
         fs::create_dir_all(&self.folder)?;
         replace(&self.path("graph.yaml"), text)
     }
 
-    /// Starts it, without any environment of this process.
+    /// Starts the agent. It inherits no environment variables from this process.
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         let mut command = Command::new(&self.program);
         command.env_clear().envs(self.etcd.iter().map(|etcd| ("QUORATE_ETCD", etcd)));
@@ -70,12 +70,13 @@ impl Agent {
         self.process.as_ref().context("the agent does not run")
     }
 
-    /// Asks it to stop, and waits until it has.
+    /// Asks the agent to stop, and waits until it has exited.
     pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
         self.process.take().context("the agent does not run")?.stop()
     }
 
-    /// Asks it to stop without waiting for running resources, and waits until it has.
+    /// Asks the agent to stop without finishing its running resources, and waits until it has
+    /// exited.
     pub(crate) fn stop_now(&mut self) -> anyhow::Result<()> {
         self.process()?.signal(Signal::SIGTERM)?;
         thread::sleep(SIGNAL_GAP);
@@ -102,7 +103,8 @@ impl Agent {
     }
 }
 
-/// Replaces a file atomically, so that nobody reads an incomplete one. Returns the time.
+/// Replaces a file atomically, so that nobody reads an incomplete one. Returns the time of the
+/// change.
 pub(crate) fn replace(file: &Path, text: &str) -> anyhow::Result<Instant> {
     let draft = file.with_extension("new");
     fs::write(&draft, text)?;

@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
-/// The files of a certificate authority's certificate, a host's certificate and its key.
+/// The paths of the CA certificate, a host certificate and the host's key.
 #[derive(Clone)]
 pub(crate) struct Certificates {
     pub(crate) authority: PathBuf,
@@ -21,7 +21,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Their names in an agent's folder `tls`.
+    /// The names of these files in an agent's `tls` folder.
     pub(crate) const NAMES: [&str; 3] = ["authority.crt", "host.crt", "host.key"];
 
     /// The files with the usual names in a folder.
@@ -30,7 +30,7 @@ impl Certificates {
         Certificates { authority, cert, key }
     }
 
-    /// Creates an authority and one certificate for all hosts of this machine.
+    /// Creates a CA and one certificate for all hosts of this machine.
     pub(crate) fn create(folder: &Path) -> anyhow::Result<Certificates> {
         let mut own = CertificateParams::new(Vec::<String>::new())?;
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -52,10 +52,10 @@ impl Certificates {
         Ok(files)
     }
 
-    /// A client that shows this certificate and trusts this authority alone.
+    /// The TLS settings of a client that presents the host certificate and trusts only this CA.
     ///
     /// # Errors
-    /// A file is missing or is not what its name says.
+    /// A file is missing or does not contain the expected certificate or key.
     pub(crate) fn client(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         for one in CertificateDer::pem_file_iter(&self.authority)? {

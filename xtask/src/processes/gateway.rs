@@ -33,17 +33,17 @@ enum Address {
 }
 
 impl Gateway {
-    /// A member's UNIX socket, which needs no certificates.
+    /// A client for a member's UNIX socket, which needs no certificates.
     pub(crate) fn socket(path: &Path) -> Gateway {
         Gateway { address: Address::Socket(path.to_owned()) }
     }
 
-    /// `ADDRESS:PORT` without certificates.
+    /// A client for `ADDRESS:PORT`, without TLS.
     pub(crate) fn tcp(address: impl ToString) -> Gateway {
         Gateway { address: Address::Tcp(address.to_string()) }
     }
 
-    /// `ADDRESS:PORT` of a member that must show a certificate for `host`.
+    /// A client for `ADDRESS:PORT` with TLS. The member must present a certificate for `host`.
     pub(crate) fn tls(address: &str, host: &str, config: Arc<ClientConfig>) -> Gateway {
         let (address, host) = (address.to_owned(), host.to_owned());
         Gateway { address: Address::Tls { address, host, config } }
@@ -118,7 +118,7 @@ impl Gateway {
         Ok(text)
     }
 
-    /// Sends a request; what is left to read is the body of a good answer.
+    /// Sends a request. If it succeeds, returns a reader for the body of the response.
     fn send(
         &self,
         request: &str,
@@ -226,12 +226,12 @@ impl<S: Write> Write for Timed<S> {
     }
 }
 
-/// Text or bytes as the gateway wants them.
+/// Encodes text or bytes in base64, as the gateway requires.
 pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Text of an answer; `None` if it is absent or not text.
+/// Decodes a base64 field of a response. `None` if the field is absent or not text.
 pub(crate) fn decode(value: &Value) -> Option<String> {
     String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok()
 }
@@ -245,7 +245,7 @@ pub(crate) fn range(prefix: &str) -> Value {
     json!({"key": encode(prefix), "range_end": encode(end)})
 }
 
-/// A number of an answer. The gateway writes large ones as text.
+/// Reads a number from a response. The gateway writes large numbers as strings.
 pub(crate) fn number(value: &Value) -> Option<u64> {
     value.as_str().and_then(|text| text.parse().ok()).or_else(|| value.as_u64())
 }

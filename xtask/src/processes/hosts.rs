@@ -1,5 +1,5 @@
-//! Hosts of a cluster on loopback, each with an agent or only an etcd, and the shortest script that
-//! forms the same cluster without agents.
+//! Runs the hosts of a cluster on loopback, each with an agent or only an etcd. Also contains the
+//! baseline script, which forms the same cluster without agents.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -18,8 +18,8 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// Between two probes of a cluster that forms. A probe costs the busiest etcd time that the script
-/// does not spend.
+/// Time between two probes while a cluster forms. Frequent probes would distort the comparison:
+/// they slow down the busiest etcd, and the baseline script does not have that cost.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;
@@ -38,7 +38,7 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// For hosts that never run an agent, without TLS.
+    /// Settings for hosts that run only etcd, without an agent and without TLS.
     pub(crate) fn etcd_alone(etcd: &Path) -> Programs {
         let (agent, etcd) = (PathBuf::new(), etcd.to_owned());
         Programs { agent, etcd, certificates: None, timers: None }
@@ -79,7 +79,7 @@ impl Host {
         self.folder.join("state")
     }
 
-    /// The path of a file in its folder, in which its processes run.
+    /// The path of a file in the host's folder, which is the working directory of its processes.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
@@ -158,13 +158,13 @@ impl Host {
         self.command_exits(programs, &["deploy", &site], &[0])
     }
 
-    /// Stores a deploy from this host.
+    /// Stores a deploy from this host, without waiting for the hosts to apply it.
     pub(crate) fn store(&self, programs: &Programs, site: &Path) -> anyhow::Result<()> {
         let site = site.to_string_lossy();
         self.command_exits(programs, &["deploy", "--wait", "0", &site], &[0, NOT_READY])
     }
 
-    /// Runs a command on this host. Fails if it ends with another exit code than these.
+    /// Runs a command on this host. Fails unless its exit code is in `codes`.
     fn command_exits(
         &self,
         programs: &Programs,
@@ -180,7 +180,8 @@ impl Host {
         Ok(())
     }
 
-    /// Starts an agent as a client of the cluster. As another user, it cannot read certificates.
+    /// Starts an agent as a client of the cluster. If the agent runs as another user, it cannot
+    /// read certificates.
     pub(crate) fn client(
         &mut self,
         programs: &Programs,
@@ -202,7 +203,7 @@ impl Host {
         self.run(command)
     }
 
-    /// Starts an etcd with the flags that an agent passes to its own.
+    /// Starts an etcd with the flags that an agent passes to its own etcd.
     pub(crate) fn etcd(
         &mut self,
         programs: &Programs,
@@ -247,7 +248,7 @@ impl Host {
             command.arg(format!("--{side}trusted-ca-file={}", files.authority.display()));
             command.arg(format!("--{side}client-cert-auth=true"));
         }
-        // A killed etcd leaves its socket behind.
+        // Remove the socket that a killed etcd leaves behind.
         drop(fs::remove_file(&self.socket));
         self.run(command)
     }
@@ -286,7 +287,8 @@ impl Host {
         Ok(ended)
     }
 
-    /// Kills it and waits until its ports are free. The etcd of an agent dies with the agent.
+    /// Kills the host's process and waits until its ports are free. The etcd of an agent dies with
+    /// the agent.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.process = None;
         let is_gone = || is_free(self.client) && is_free(self.peer);
@@ -297,7 +299,8 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         drop(self.kill());
-        // The data of all rounds would fill the disk. Logs stay, to find the cause of a failure.
+        // Delete the data, because the data of all rounds would fill the disk. Keep the logs for
+        // debugging.
         for data in ["data", "state"] {
             drop(fs::remove_dir_all(self.folder.join(data)));
         }
@@ -330,9 +333,9 @@ pub(crate) fn serving(hosts: &[Host]) -> usize {
     hosts.iter().filter(|host| host.gateway().serves(SOON)).count()
 }
 
-/// Forms the same cluster with the shortest script: it starts one etcd, then adds the other voters
-/// as learners, starts and promotes them. Further hosts do the least that a client does: they
-/// watch.
+/// The baseline script, which forms a cluster without agents. It starts one etcd. Then it adds each
+/// other voter as a learner, starts it and promotes it. The remaining hosts act as minimal clients,
+/// which only watch keys.
 pub(crate) fn script(
     programs: &Programs,
     hosts: &mut [Host],

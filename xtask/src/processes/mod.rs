@@ -17,7 +17,7 @@ use anyhow::{Context, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Between two checks of a condition that nothing reports; small beside what is measured.
+/// The polling interval. It is short compared with the measured times.
 const CHECK_EVERY: Duration = Duration::from_millis(3);
 
 /// A running program. Dropping it kills the program.
@@ -53,23 +53,23 @@ impl Process {
         Ok(found)
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     pub(crate) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         send(self.id(), signal)
     }
 
-    /// Sends a signal to the processes that it started.
+    /// Sends a signal to the children of the process.
     pub(crate) fn signal_children(&self, signal: Signal) -> anyhow::Result<()> {
         self.children()?.into_iter().try_for_each(|child| send(child, signal))
     }
 
-    /// Sends a signal to the processes that it started, and then to itself.
+    /// Sends a signal to the children of the process, and then to the process itself.
     pub(crate) fn signal_all(&self, signal: Signal) -> anyhow::Result<()> {
         self.signal_children(signal)?;
         self.signal(signal)
     }
 
-    /// Waits until it ends by itself; returns how it ended, and after how long.
+    /// Waits until the process exits by itself. Returns its exit status and the time waited.
     pub(crate) fn wait(&mut self, within: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
         let mut status = None;
         let took = until("the end of a process", Instant::now(), within, || {
@@ -79,7 +79,7 @@ impl Process {
         Ok((status.context("no exit status")?, took))
     }
 
-    /// Asks it to end, and waits until it has.
+    /// Asks the process to stop, and waits until it has exited.
     pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::SIGTERM)?;
         self.child.wait().context("cannot wait for a process")?;
@@ -90,7 +90,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
-            // A frozen etcd cannot die with its agent.
+            // Resume the processes first, because a frozen etcd would not exit with its agent.
             drop(self.signal_all(Signal::SIGCONT));
             drop(self.child.kill());
             drop(self.child.wait());
@@ -103,8 +103,8 @@ fn send(process: u32, signal: Signal) -> anyhow::Result<()> {
         .with_context(|| format!("cannot send {signal} to process {process}"))
 }
 
-/// A free port outside the range of outgoing connections. A program that retries a port inside that
-/// range until somebody listens may connect to itself.
+/// A free port outside the ephemeral range. Inside that range, a client that keeps retrying a
+/// closed port may connect to itself.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {

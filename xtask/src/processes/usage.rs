@@ -13,13 +13,13 @@ use anyhow::Context;
 pub(crate) struct Usage {
     /// Resident memory.
     pub(crate) memory_kib: u64,
-    /// The part of it that holds pages of files. The kernel takes them back when it needs memory.
+    /// The file-backed part of the resident memory. The kernel reclaims it when memory is short.
     pub(crate) mapped_kib: u64,
     /// Processor time since its start.
     pub(crate) cpu: Duration,
     pub(crate) open_files: usize,
     pub(crate) inotify_instances: usize,
-    /// How often each of its threads went to sleep by itself.
+    /// Number of voluntary context switches of each thread.
     sleeps: BTreeMap<OsString, u64>,
 }
 
@@ -46,7 +46,8 @@ impl Usage {
         Ok(usage)
     }
 
-    /// How often a thread woke up since an earlier moment. A thread that ended woke up to do so.
+    /// Counts the wake-ups of all threads since `before`. A thread that has exited counts as one
+    /// wake-up.
     pub(crate) fn wakes_since(&self, before: &Usage) -> u64 {
         let since = |(thread, now): (&OsString, &u64)| {
             now.saturating_sub(before.sleeps.get(thread).copied().unwrap_or(0))
@@ -56,7 +57,7 @@ impl Usage {
     }
 }
 
-/// The number behind a name in a file of lines.
+/// Reads the number from the line that starts with `name`.
 fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()

@@ -26,7 +26,7 @@ impl Disk {
         File::create(&file)?.set_len(BYTES)?;
         run(Command::new("mkfs.ext4").arg("-q").arg(&file))?;
         run(Command::new("mount").args(["-o", "loop"]).arg(&file).arg(at))?;
-        // The mount keeps the file for as long as it needs it.
+        // Delete the file now. The mount keeps it open until it is unmounted.
         fs::remove_file(&file)?;
         Ok(Disk { at: at.to_owned() })
     }

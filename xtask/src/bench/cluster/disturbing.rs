@@ -77,7 +77,7 @@ pub(super) fn orphans(bench: &Bench) -> anyhow::Result<()> {
         let etcd = format!("/proc/{}/cmdline", hosts[0].etcd_id()?);
         let start = Instant::now();
         hosts[0].process()?.signal(Signal::SIGKILL)?;
-        // The file is empty once the process has ended, until its parent collects the exit code.
+        // The file is empty for a zombie process, which counts as ended.
         until("the end of etcd", start, FAILED, || {
             fs::read(&etcd).is_ok_and(|line| line.is_empty()) || !Path::new(&etcd).exists()
         })

@@ -21,13 +21,13 @@ pub(super) fn at_once(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the same in a cluster with more hosts than voters.
+/// Like [`at_once`], for a cluster with more hosts than voters.
 pub(super) fn crowd(bench: &Bench) -> anyhow::Result<()> {
     compare(bench, "A1", CROWD, "")
 }
 
-/// Measures how long `count` hosts need to form a cluster with `size` voters, with agents and with
-/// the script.
+/// Measures how long `count` hosts need to form a cluster with `size` voters, once with agents and
+/// once with the baseline script.
 pub(super) fn compare(
     bench: &Bench,
     row: &str,
@@ -66,7 +66,7 @@ fn one(bench: &Bench, seed: u64) -> anyhow::Result<Duration> {
     let mut dice = Dice::new(seed);
     let size = [3, 5, 7][dice.index(3)];
     let mut hosts = Host::set(size, &bench.fresh()?)?;
-    // All other hosts get the first host as a seed, and half of the time another one too.
+    // Each joining host gets the first host as a seed. About half of them also get a second seed.
     let urls: Vec<String> = hosts.iter().map(|host| host.url(&bench.programs)).collect();
     for number in dice.order(size) {
         let mut seeds = vec![urls[0].clone()];

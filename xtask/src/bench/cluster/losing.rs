@@ -15,11 +15,10 @@ use crate::random::Dice;
 
 /// Number of voters in the clusters.
 const SIZE: usize = 3;
-/// The longest pause between two starts after all hosts were killed, in milliseconds.
+/// The longest pause between two restarts of killed hosts, in milliseconds.
 const APART: u64 = 300;
 
-/// Measures the time from a signal to the leader's host to the first write that another host
-/// accepts.
+/// Sends a signal to the leader's host, and measures the time until another host accepts a write.
 pub(super) fn leader_gone(bench: &Bench) -> anyhow::Result<()> {
     for (signal, name) in [(Signal::SIGKILL, "KILL"), (Signal::SIGSTOP, "STOP")] {
         lose_leader(bench, signal, &format!("A7 leader {name}"), "p50 1.6 s, max 2.5 s")?;
@@ -36,7 +35,7 @@ fn lose_leader(bench: &Bench, signal: Signal, name: &str, bar: &str) -> anyhow::
     Ok(())
 }
 
-/// Measures the same with a leader that runs, but whose disk is frozen.
+/// Freezes the leader's disk, and measures the time until another host accepts a write.
 pub(super) fn disk_stalls(bench: &Bench) -> anyhow::Result<()> {
     let programs = &bench.programs;
     let stalled = |form: &dyn Fn(&mut [Host]) -> anyhow::Result<Duration>| {
@@ -71,8 +70,8 @@ fn lost(
     until("a write", start, FAILED, || others.iter().any(|other| other.accepts_writes(TRY)))
 }
 
-/// Kills all hosts and starts them in random order. Measures the time from the start of the host
-/// that completes a quorum to the first write.
+/// Kills all hosts and restarts them in random order. Once enough hosts for a quorum have started,
+/// measures the time until the first write.
 pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
     let (mut ours, mut theirs) = (Dice::new(bench.options.seed), Dice::new(bench.options.seed));
     let programs = &bench.programs;
@@ -97,13 +96,14 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
 }
 
 /// Waits until all members have the list of voters on disk. etcd writes its commit index to disk
-/// only with the next entry. A member that is killed before that asks an old list for votes.
+/// only with the next entry. A member that is killed before that restarts with an outdated list of
+/// voters.
 fn settle(members: &[Gateway]) -> anyhow::Result<()> {
     for _ in 0..2 {
         let first = members.first().context("no hosts")?;
         until("a write", Instant::now(), FAILED, || first.accepts_writes(TRY))?;
         let known = || members.iter().all(|it| it.voters() == members.len() && it.serves(TRY));
-        until("voters that everybody knows", Instant::now(), FAILED, known)?;
+        until("all members know the voters", Instant::now(), FAILED, known)?;
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ fn back(
         }
         std::thread::sleep(Duration::from_millis(dice.below(APART)));
     }
-    let majority = majority.context("nobody was started")?;
+    let majority = majority.context("no host was started")?;
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 

@@ -1,5 +1,5 @@
-//! Measures what many client agents cost the leader's host, and how many events the death of one of
-//! them causes.
+//! Measures the load that many client agents put on the leader's host. Also counts the events that
+//! the death of one agent causes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -22,22 +22,23 @@ const APART: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_secs(30);
 /// How long many agents may take to claim their names.
 const CLAIMED: Duration = Duration::from_secs(120);
-/// The longest time from an agent's death to the end of its claim, more than twice its lease.
+/// Time limit until a dead agent's claim on its host name expires. The limit is more than twice the
+/// duration of the lease.
 const ENDED: Duration = Duration::from_secs(30);
 /// The keys with which agents claim their host names.
 const CLAIMS: &str = "/quorate/1/host/";
 
 /// How many inotify instances a user may have; each agent has one.
 const INSTANCES: &str = "/proc/sys/fs/inotify/max_user_instances";
-/// How many agents run as the same user, if one user may not run all of them.
+/// Number of agents per user, if the inotify limit requires several users.
 const OF_A_USER: usize = 100;
-/// The ID of the first of these users. Most systems have no account with it.
+/// The first user ID for these agents. Most systems have no account with this ID.
 const FIRST_USER: u32 = 61_000;
 
-/// Whether the agents need several users. Fails if they do, but this process is not root.
+/// Whether the agents need several users. Fails if they do and this process is not root.
 fn several_users(agents: usize) -> anyhow::Result<bool> {
     let most: usize = fs::read_to_string(INSTANCES)?.trim().parse()?;
-    // Other programs of this user need some, too.
+    // Leave some inotify instances for other programs of this user.
     let enough = agents + OF_A_USER / 4 <= most;
     ensure!(
         enough || nix::unistd::geteuid().is_root(),
@@ -49,7 +50,7 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
 }
 
 /// Starts agents, the first three as voters, and waits until all of them have claimed their names.
-/// Returns how long this took for the others.
+/// Returns how long the agents without a vote needed.
 pub(super) fn joined(bench: &Bench, count: usize) -> anyhow::Result<(Vec<Host>, Duration)> {
     let (programs, folder) = (&bench.programs, bench.fresh()?);
     let mut hosts = Host::set(count, &folder)?;
@@ -79,13 +80,12 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     let (mut hosts, took) = joined(bench, usize::from(bench.options.agents))?;
     let (all, seed) = (hosts.len(), hosts[0].gateway());
     let claims = || seed.count(CLAIMS, FAILED);
-    println!("A25 {all} agents: all there after {:.1} s", took.as_secs_f64());
+    println!("A25 {all} agents: all joined after {:.1} s", took.as_secs_f64());
     let decider = hosts.iter().position(|host| host.gateway().leads());
     let decider = &hosts[decider.context("nobody leads")?];
     let others = &hosts[all - 1];
-    let looked =
-        [("the deciding agent", decider.process()?.id()), ("its etcd", decider.etcd_id()?)];
-    let looked = looked.into_iter().chain([("an agent that takes part", others.process()?.id())]);
+    let looked = [("the controller", decider.process()?.id()), ("its etcd", decider.etcd_id()?)];
+    let looked = looked.into_iter().chain([("a client agent", others.process()?.id())]);
     let looked: Vec<(&str, u32)> = looked.collect();
     let before: Vec<_> = looked.iter().map(|(_, id)| Usage::of(*id)).collect();
     let (began, quiet) = (Instant::now(), revision(&seed)?);
@@ -95,7 +95,7 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     for ((name, id), before) in looked.iter().zip(before) {
         let now = Usage::of(*id)?;
         let percent = (now.cpu - before?.cpu).as_secs_f64() * 100.0 / spent.as_secs_f64();
-        let bar = if *name == "the deciding agent" { "  bar 2 %" } else { "" };
+        let bar = if *name == "the controller" { "  bar 2 %" } else { "" };
         println!("A25 {name:24} {percent:5.1} % of a core, {} KiB{bar}", now.memory_kib);
     }
     ensure!(claims()? == all, "agents have ended by themselves");
@@ -105,11 +105,11 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     let events = revision(&seed)? - before;
     println!(
         "A25 one of them killed: {events} event(s), its claim gone after {:.1} s; {written} \
-         event(s) in {} s of quiet",
+         event(s) in {} s while idle",
         gone.as_secs_f64(),
         LOOK.as_secs()
     );
-    ensure!(events == 1, "the death of an agent is {events} events, not one");
+    ensure!(events == 1, "the death of an agent caused {events} events, not one");
     ensure!(written == 0, "{written} writes although nothing happened");
     Ok(())
 }

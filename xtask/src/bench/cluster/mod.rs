@@ -1,7 +1,7 @@
-//! `cargo xtask bench cluster`: measures how long clusters take to form, change and recover, beside
-//! a script that does the least with the same etcd.
+//! `cargo xtask bench cluster`: measures how long clusters take to form, change and recover. The
+//! baseline is a minimal script that runs the same etcd without agents.
 //!
-//! Agents are plain processes on loopback. The exit code reports whether every round ended well.
+//! Agents are plain processes on loopback. The exit code reports whether every round succeeded.
 
 mod deploying;
 mod disk;
@@ -28,35 +28,36 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `cluster`: only these rows: A1 formation, A1-crowd the same among twenty agents, A2 a
-    /// second agent, A6 a joiner that hangs, A7 leader gone, A8 other sizes, A10 stopping, A11
-    /// rolling, A12 cold restart, A22 agent killed, G16 formation, growth and leader gone with
-    /// short timers; and, only when named: A1-random formation in any order, A7-disk the leader's
-    /// disk stalls (as root), A25 many agents, A26 soak. With `collect`: S11 a value to other
-    /// hosts, S12 many exports, G14 one change among ten thousand, and, only when named:
-    /// containers, S11 from node to node of a cluster in containers
+    /// Measure only these rows. Default rows of `cluster`: A1 (formation), A1-crowd (formation with
+    /// twenty agents), A2 (second agent), A6 (joining host hangs), A7 (leader fails), A8
+    /// (resizing), A10 (stopping), A11 (rolling restart), A12 (cold restart), A22 (agent killed),
+    /// G16 (formation, growth and leader failure with short timers). Optional rows of `cluster`:
+    /// A1-random (formation in random order), A7-disk (leader's disk stalls; needs root), A25 (many
+    /// agents), A26 (soak test), A27 (deploy to all hosts), A28 (memory for deploys). Default rows
+    /// of `collect`: S11 (one value to other hosts), S12 (many exports), G14 (one change among ten
+    /// thousand exports). Optional row of `collect`: containers (S11 with nodes in containers)
     #[arg(long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
-    /// With `cluster`: without certificates, on both sides
+    /// With `cluster`: run the agents and the baseline script without TLS
     #[arg(long)]
     plain: bool,
-    /// With `cluster`: the first seed of what is random; each round has the next
+    /// With `cluster`: random seed of the first round; each further round adds 1
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// With `cluster` and A25: how many agents, the voters among them
+    /// With `cluster` and A25: number of agents, including the voters
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
-    /// With `cluster` and A26: how long
+    /// With `cluster` and A26: duration of the soak test
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// With `cluster` and A26: from one fault to the next
+    /// With `cluster` and A26: time between two faults
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = humantime::parse_duration)]
     every: Duration,
 }
 
-/// A step that takes longer has failed.
+/// Time limit for one step of a measurement.
 const FAILED: Duration = Duration::from_secs(30);
 /// The measured cluster sizes.
 const SIZES: [usize; 4] = [1, 3, 5, 7];
@@ -165,7 +166,7 @@ impl Bench {
         Ok(hosts)
     }
 
-    /// The same cluster without agents.
+    /// A new cluster that the baseline script forms without agents.
     fn scripted(&self, size: usize) -> anyhow::Result<Vec<Host>> {
         let mut hosts = Host::set(size, &self.fresh()?)?;
         script(&self.programs, &mut hosts, size)?;

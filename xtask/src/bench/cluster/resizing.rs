@@ -9,15 +9,15 @@ use super::{Bench, FAILED, gateways, leader, row, write_gaps};
 use crate::processes::hosts::{Host, serving};
 use crate::processes::until;
 
-/// The desired sizes in order, after the first one.
+/// The sequence of sizes that the cluster is resized to.
 const STEPS: [usize; 6] = [3, 5, 7, 5, 3, 1];
-/// Number of hosts for these sizes.
+/// Number of hosts in the cluster that is resized.
 const HOSTS: usize = 7;
-/// Number of hosts, and then of voters, in the measurement with short timers.
+/// Number of hosts in the measurement with short timers. All of them become voters.
 const GROWN: usize = 3;
 /// The keys of hosts that could become voters.
 const SPARES: &str = "/quorate/1/volunteer/";
-/// Time between two signals. Without it, the agent could receive them as one.
+/// Time between two signals. Without a pause, the agent could receive them as one.
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
 /// Measures how long a follower, the leader and the last host need to stop after SIGINT, and the
@@ -75,7 +75,7 @@ fn hurried(bench: &Bench, signals: usize) -> anyhow::Result<Duration> {
         hosts[leader].process()?.signal(Signal::SIGINT)?;
     }
     let (status, took) = hosts[leader].wait(FAILED)?;
-    ensure!(!status.success(), "an agent that was hurried ended well");
+    ensure!(!status.success(), "an agent exited with 0 although it was forced to stop");
     Ok(took)
 }
 
@@ -129,8 +129,8 @@ pub(super) fn rolling(bench: &Bench) -> anyhow::Result<()> {
         let (mut took, mut gaps) = (Vec::new(), Vec::new());
         for _ in 0..bench.rounds {
             let hosts = bench.formed(size)?;
-            // Agents update their status only once a second.
-            until("a roll that may begin", Instant::now(), FAILED, || {
+            // Retry, because agents update their status only once a second.
+            until("readiness for a rolling restart", Instant::now(), FAILED, || {
                 hosts[0].cluster(&bench.programs, &["roll", "--dry-run"]).is_ok()
             })?;
             let start = Instant::now();

@@ -1,5 +1,5 @@
-//! Runs a cluster for a long time with a fault every few seconds, to find leaks: agents must not
-//! need more memory or open files, and the store must not keep more changes.
+//! Runs a cluster for a long time with a fault every few seconds, to find leaks. The agents'
+//! memory, their open files and the history in the store must not grow.
 
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,13 @@ use crate::processes::usage::Usage;
 const HOSTS: usize = 5;
 /// How long a frozen host hangs.
 const HANGS: Duration = Duration::from_secs(3);
-/// The keys of changes that the store keeps.
+/// The key prefix of the change history in the store.
 const HISTORY: &str = "/quorate/1/history/";
 /// How many changes the store may keep.
 const KEPT: usize = 200;
-/// By how many percent the memory may grow.
+/// Permitted growth of memory, in percent.
 const FLAT: u64 = 10;
-/// Files that are open for a moment, such as connections to a returning host.
+/// Tolerance for files that are open only briefly, such as connections to a restarted host.
 const PASSING: usize = 4;
 
 /// A fault of a host, which is repaired before the next one.
@@ -37,7 +37,8 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Leave, Fault::Stop, Fault::Freeze];
-/// An agent gives up if its etcd ends five times without a healthy minute in between.
+/// Minimum time between two kills of etcd. An agent gives up if its etcd exits five times without
+/// running healthily for a minute in between.
 const ETCD_EVERY: Duration = Duration::from_secs(90);
 
 /// Runs the cluster; fails if memory, open files or history grew.
@@ -139,7 +140,7 @@ struct Sample {
 }
 
 impl Sample {
-    /// The median of each figure by itself.
+    /// The medians of memory and of open files, computed separately.
     fn median(all: &[Sample]) -> Option<Sample> {
         let middle = all.len().checked_sub(1)? / 2;
         let mut memory: Vec<u64> = all.iter().map(|one| one.memory).collect();
@@ -150,7 +151,8 @@ impl Sample {
     }
 }
 
-/// The medians of the second and of the last quarter. In the first quarter, agents warm up.
+/// The medians of the second and of the last quarter of the samples. The first quarter is skipped,
+/// because the agents are still warming up.
 fn ends(samples: &[Sample]) -> Option<(Sample, Sample)> {
     let quarter = samples.len() / 4;
     let early = samples.get(quarter..2 * quarter)?;

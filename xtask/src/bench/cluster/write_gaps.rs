@@ -14,8 +14,8 @@ const EVERY: Duration = Duration::from_millis(5);
 /// Without a write for this long, the measurement fails.
 const LOST: Duration = Duration::from_secs(30);
 
-/// Runs `work` while a client writes. The client stays with a host as long as it answers. Also
-/// returns the longest gap between two writes.
+/// Runs `work` while a client writes. The client uses the same host as long as that host answers.
+/// Also returns the longest gap between two writes.
 pub(super) fn beside<T>(
     members: &[Gateway],
     work: impl FnOnce() -> anyhow::Result<T>,

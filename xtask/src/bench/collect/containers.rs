@@ -1,9 +1,9 @@
-//! Measures the time from an edit on one node to the applied file on another node in containers,
-//! beside a plain write and watch of the nodes' stores.
+//! Measures the time from an edit in one container to the applied file in another. The baseline is
+//! a plain write and watch on the nodes' etcd.
 //!
-//! It writes and reads the nodes' files through the root directories of their processes, since a
-//! command in a node would take longer than the measured time. This needs a local container engine
-//! and root.
+//! The benchmark writes and reads the nodes' files through the root directories of their processes,
+//! since a command in a node would take longer than the measured time. This needs a local container
+//! engine and root.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ const INTO: &str = "/srv/in";
 const PORT: u16 = 2379;
 /// How long a command may take.
 const COMMAND: Duration = Duration::from_secs(10);
-/// Between two values. All hosts have finished with the first one.
+/// Pause between two values, long enough for all hosts to process the first value.
 const GAP: Duration = Duration::from_millis(20);
 
 /// The root directory of a node, as a path of this machine.
@@ -39,7 +39,7 @@ fn root(lab: &Lab, node: &str) -> anyhow::Result<PathBuf> {
     Ok(root)
 }
 
-/// The store of a node as its clients see it.
+/// Creates a client for a node's etcd.
 fn client(lab: &Lab, node: &str) -> anyhow::Result<Client> {
     let said = lab.exec(node, "hostname -i", COMMAND)?;
     let address = said.lines.first().and_then(|line| line.split_whitespace().next());

@@ -1,5 +1,5 @@
-//! Measures one host with many exports: the first publication, an unchanged one after a restart,
-//! and a single change; beside a client that only writes and reads the same amount of data.
+//! Measures one host with many exports: the first publication, a restart without changes, and a
+//! single change. The baseline is a client that only writes and reads the same amount of data.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ use super::{Bench, rank};
 use crate::bench::table::{Row, ms, number};
 use crate::processes::agent::{Agent, PATIENCE};
 
-/// The agent's number of operations in one transaction.
+/// Number of operations per transaction, as in the agent.
 const OPERATIONS: usize = 126;
-/// The agent's number of keys in one page.
+/// Number of keys per page, as in the agent.
 const PAGE: usize = 1_000;
-/// The bytes of a record of such an export.
+/// Size of one export's record in bytes.
 const RECORD: usize = 230;
 /// How often an agent is restarted.
 const RESTARTS: usize = 5;
@@ -31,7 +31,7 @@ fn graph(count: usize, changed: &str) -> String {
     text
 }
 
-/// The least time for writing and reading the same amount of data.
+/// Measures the baseline: how long a plain client needs to write and read `count` records.
 fn limits(members: &Members, count: usize) -> anyhow::Result<(Duration, Duration)> {
     let client = members.client(0);
     let value = vec![b'x'; RECORD];
@@ -43,7 +43,7 @@ fn limits(members: &Members, count: usize) -> anyhow::Result<(Duration, Duration
     }
     let (wrote, began) = (began.elapsed(), Instant::now());
     let read = client.read("/floor/", PAGE)?;
-    ensure!(read == count, "of {count} keys {read} were read");
+    ensure!(read == count, "read {read} of {count} keys");
     Ok((wrote, began.elapsed()))
 }
 
@@ -60,7 +60,7 @@ fn restarts(agent: &mut Agent, count: usize) -> anyhow::Result<Vec<Duration>> {
     Ok(took)
 }
 
-/// Measures the same for an agent with one export, as the time that any start needs.
+/// Measures restarts of an agent with only one export, to find the fixed cost of a start.
 fn start(bench: &Bench, members: &Members, folder: &Path) -> anyhow::Result<Vec<Duration>> {
     let mut agent = bench.agent(&members.urls(), folder, "one");
     agent.graph(&graph(1, "one"))?;
@@ -100,7 +100,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         while closed.try_recv().is_ok() {}
         let again = rank(&restarts(&mut agent, count)?, 50)?;
         std::thread::sleep(Duration::from_secs(2));
-        // A started agent writes its presence and its progress again, but not its exports.
+        // A restarted agent rewrites its presence and progress records, but must not rewrite its
+        // exports.
         let written = closed.try_iter().count();
         agent.stop()?;
         let start = rank(&start(bench, &members, &folder)?, 50)?;
@@ -115,7 +116,7 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         };
         let also = format!("CPU of the members {used}");
         bench.add(row("S12 publish", ms(publish), Some(ms(wrote)), also));
-        let also = format!("after a start of {}, with {}", number(start), number(again));
+        let also = format!("start-up of {} subtracted from {}", number(start), number(again));
         bench.add(row("S12 unchanged", (again - start).max(0.0), Some(ms(read)), also));
         let also = super::percentiles(&changes)?;
         bench.add(row("S12 change", rank(&changes, 50)?, None, also));

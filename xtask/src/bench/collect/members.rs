@@ -1,5 +1,5 @@
-//! Three etcd members on loopback: what they send and receive, and clients that write to them, read
-//! and watch.
+//! Runs three etcd members on loopback and measures their traffic. Also provides clients that
+//! write, read and watch.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -16,7 +16,7 @@ use crate::processes::until;
 use crate::processes::usage::Usage;
 
 const MEMBERS: usize = 3;
-/// How long a start and an answer may take.
+/// Time limit for a member to start or to answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The members. Dropping them kills them.
@@ -25,7 +25,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Starts them below `folder` and waits until they answer.
+    /// Starts the members with their data in `folder`, and waits until they answer.
     pub(super) fn start(etcd: &Path, folder: &Path) -> anyhow::Result<Members> {
         let programs = Programs::etcd_alone(etcd);
         let mut hosts = Host::set(MEMBERS, folder)?;
@@ -62,12 +62,13 @@ impl Members {
         Ok(self.by_method(name)?.values().sum())
     }
 
-    /// How many messages all members have received, by the called method.
+    /// Number of messages that all members have received, for each gRPC method.
     pub(super) fn messages(&self) -> anyhow::Result<BTreeMap<String, f64>> {
         self.by_method("grpc_server_msg_received_total")
     }
 
-    /// The sums of a metric over all members, by method if the metric has methods.
+    /// Sums a metric over all members. If the metric has a method label, each method has its own
+    /// sum.
     fn by_method(&self, name: &str) -> anyhow::Result<BTreeMap<String, f64>> {
         let mut sums = BTreeMap::new();
         for at in 0..MEMBERS {
@@ -103,7 +104,7 @@ pub(super) fn put(key: &str, value: &[u8]) -> Value {
 }
 
 impl Client {
-    /// Writes all of these in one transaction.
+    /// Writes all `puts` in one transaction.
     pub(super) fn write(&self, puts: &[Value]) -> anyhow::Result<()> {
         self.0.ask("/v3/kv/txn", &json!({"success": puts}), PATIENCE).map(drop)
     }
@@ -141,7 +142,7 @@ impl Client {
             count += all.len();
             let last = all.last().and_then(|one| decode(&one["key"]));
             let Some(last) = last.filter(|_| answer["more"] == true) else { return Ok(count) };
-            // The next possible key is the last one with a zero byte behind it.
+            // Continue after the last key: appending a zero byte gives the next possible key.
             body["key"] = json!(encode(format!("{last}\0")));
         }
     }

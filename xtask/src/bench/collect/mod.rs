@@ -1,5 +1,5 @@
-//! `cargo xtask bench collect`: measures how soon exports are files on other hosts, and what many
-//! exports and single changes cost, beside a plain watch of the same etcd.
+//! `cargo xtask bench collect`: measures how soon exported files appear on other hosts, and the
+//! cost of many exports and of single changes. The baseline is a plain watch on the same etcd.
 //!
 //! Three members and real agents run as plain processes on loopback, or on nodes in containers. The
 //! exit code reports whether all files arrived and no host read more than it needed.
@@ -135,7 +135,7 @@ impl Bench {
     }
 
     /// Adds the rows for the times of hosts: p50 and p99 of all hosts, and p50 of the slowest host
-    /// in each round. `limit` has the times of the same number of plain watches.
+    /// in each round. `limit` is the baseline, measured with one plain watch per host.
     fn add_times(
         &mut self,
         names: [&'static str; 3],

@@ -17,14 +17,14 @@ use crate::processes::agent::Agent;
 
 /// The number of simulated hosts.
 const HOSTS: usize = 1_000;
-/// How many exports each of them has.
+/// Number of exports per simulated host.
 const EACH: usize = 10;
 /// How many agents start at a time.
 const AT_ONCE: usize = 10;
-/// How long the idle cluster is observed. Each host renews its lease at least once.
+/// How long the idle cluster is observed. Each host renews its lease at least once in this time.
 const QUIET: Duration = Duration::from_secs(25);
-/// Time between two changes, until the effects of the first one are over. Every agent stores its
-/// progress within a second.
+/// Pause between two changes. It is just over a second, because agents need up to a second to store
+/// their progress.
 const GAP: Duration = Duration::from_millis(1100);
 /// The messages that keep leases alive, and that check idle watches.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];
@@ -81,7 +81,7 @@ fn collectors(bench: &Bench, seeds: &str, count: usize) -> anyhow::Result<(Vec<A
     Ok((all, alone))
 }
 
-/// The number of messages while nothing happens, without those that keep leases and watches alive.
+/// Counts the messages of an idle cluster, except for keep-alives of leases and watches.
 fn idle(members: &Members, count: usize) -> anyhow::Result<Row> {
     let (before, sent, received) = (members.messages()?, members.sent()?, members.received()?);
     std::thread::sleep(QUIET);
@@ -92,8 +92,8 @@ fn idle(members: &Members, count: usize) -> anyhow::Result<Row> {
     counts.retain(|_, count| *count > 0.0);
     let each = |bytes: f64| bytes / count as f64 / QUIET.as_secs_f64();
     let also = format!(
-        "in {} s, beside {:.0} that keep leases and {:.0} that keep watches alive: {counts:?}; \
-         bytes a second and host: {:.1} to etcd, {:.1} from it",
+        "in {} s, not counting {:.0} lease and {:.0} watch keep-alives: {counts:?}; \
+         bytes/s per host: {:.1} to etcd, {:.1} from it",
         QUIET.as_secs(),
         alive[0],
         alive[1],
@@ -134,7 +134,7 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let mut hosts = simulated(&members)?;
     let (all, cold) = collectors(bench, &members.urls(), count)?;
     let ours = rank(&[cold], 50)?;
-    let also = format!("one agent, until it knows {} exports and took one", HOSTS * EACH);
+    let also = format!("until one agent has read {} exports and collected one", HOSTS * EACH);
     bench.add(Row { scenario: "G14 cold", n: 1, unit: "ms", ours, also, ..Row::default() });
     bench.add(idle(&members, count)?);
     let busy = || {
@@ -154,7 +154,7 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
     let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;
     let also = format!(
-        "a change and host: {bytes:.0} bytes from etcd, {} ms of a processor; {}",
+        "per change and host: {bytes:.0} bytes from etcd, {} ms of CPU time; {}",
         number(worked * 1000.0),
         percentiles(&times.each())?
     );
@@ -170,7 +170,7 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let also = format!("in {} changes", bench.rounds);
     bench.add(row("G14 reads", "reads", reads, also));
     bench.add(row("G14 judged", "exports", judged as f64, "for the last change".to_owned()));
-    ensure!(judged <= 1, "G3: for a change {judged} exports were judged");
+    ensure!(judged <= 1, "G3: {judged} exports were evaluated for a single change");
     ensure!(reads < 1.0, "G3: {reads:.0} reads although the watch reported every change");
     Ok(())
 }

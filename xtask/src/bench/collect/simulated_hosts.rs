@@ -1,5 +1,6 @@
-//! Hosts that exist only as keys in the store: their records, publishers and presences in the
-//! agent's format. The toolkit never links the agent's library, so it has its own code for them.
+//! Simulated hosts, which exist only as keys in the store. This module writes their export,
+//! publisher and presence records in the agent's format. It duplicates that format because the
+//! toolkit never links the agent's library.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -38,7 +39,7 @@ fn sum(files: &[(String, String)]) -> String {
 }
 
 impl Simulated {
-    /// The key that closes its set of exports.
+    /// The key of its publisher record.
     pub(super) fn publisher_key(&self) -> String {
         format!("/quorate/1/xo/{}", self.host)
     }
@@ -56,7 +57,7 @@ impl Simulated {
         (key, value.into_bytes())
     }
 
-    /// The record that closes its set of exports.
+    /// Its publisher record, which marks its set of exports as complete.
     pub(super) fn publisher(&self, generation: u64) -> (String, Vec<u8>) {
         let value = json!({
             "v": 1, "instance": "simulated", "run": "r", "session": "s", "gen": generation,

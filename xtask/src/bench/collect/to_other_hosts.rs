@@ -1,5 +1,5 @@
-//! Measures the time from an edit on the exporting host to the files on the collecting hosts,
-//! beside one write that as many plain watches turn into files.
+//! Measures the time from an edit on the exporting host to the files on the collecting hosts. The
+//! baseline has one plain watch per host, which writes each change to a file.
 
 use std::fs;
 use std::path::Path;
@@ -12,10 +12,10 @@ use super::{Bench, HostTimes};
 use crate::bench::file_events::Files;
 use crate::processes::agent::PATIENCE;
 
-/// Time between two values. All hosts have finished with the first one by then.
+/// Pause between two values, long enough for all hosts to process the first value.
 const GAP: Duration = Duration::from_millis(20);
-/// Minimum of that time for each agent, because each reports its progress to all others within a
-/// second.
+/// Minimum pause per agent. More agents need a longer pause, because each reports its progress to
+/// all others within a second.
 const GAP_EACH: Duration = Duration::from_millis(11);
 
 /// Measures how long plain watches need: one client writes, and several others write each change to
@@ -85,7 +85,7 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
         drop((exporter, all));
         let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
         let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;
-        let also = format!("{bytes:.0} bytes from etcd for a value and host");
+        let also = format!("{bytes:.0} bytes from etcd per value and host");
         bench.add_times(["S11 p50", "S11 p99", "S11 last p50"], count, (&times, &limit), also)?;
     }
     Ok(())

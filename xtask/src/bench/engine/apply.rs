@@ -1,5 +1,5 @@
-//! Measures runs that end: apply and nothing to do (S1, S2), different orders (S3 to S5), and the
-//! start (S6). A run with a wrong result is an error.
+//! Measures one-shot runs: the first apply (S1), a run without changes (S2), graphs with
+//! dependencies (S3 to S5), and start-up (S6). A run with a wrong result is an error.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -16,7 +16,7 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// The sizes between which the system calls of a file are counted.
+/// Two numbers of files. The difference between their runs gives the system calls per file.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take for its first file.
 const FIRST: Duration = Duration::from_secs(60);
@@ -115,10 +115,10 @@ fn rounds(plan: &Plan, tools: &[Tool], shape: Shape, n: usize) -> anyhow::Result
     Ok(Rounds { tools, limit: [middle(writes)?, middle(checks)?] })
 }
 
-/// A row, our CPU in milliseconds, our peak in MiB.
+/// A table row, the agent's CPU time in milliseconds, and its peak memory in MiB.
 type Applied = (Row, f64, f64);
 
-/// S1 and S2.
+/// Measures the first apply (S1) and a run without changes (S2).
 fn flat(plan: &Plan, n: usize, peers: &[Tool]) -> anyhow::Result<[Applied; 2]> {
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(peers).cloned().collect();
     let rounds = rounds(plan, &tools, Shape::Flat, n)?;
@@ -133,7 +133,7 @@ fn flat(plan: &Plan, n: usize, peers: &[Tool]) -> anyhow::Result<[Applied; 2]> {
     Ok([row("S1 apply", 0), row("S2 no-op", 1)])
 }
 
-/// S1 with `--durable`, beside the same with one wait for the disk.
+/// Measures S1 with `--durable`. The baseline writes the same files and syncs the disk once.
 fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     let (mut figures, mut limits) = (Vec::new(), Vec::new());
     for _ in 0..plan.times(n) {
@@ -153,7 +153,7 @@ fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     Ok(Row { limit, ..Row::of("S1 durable", n, &ours) })
 }
 
-/// S3, S4 and S5: the same work with and without an order.
+/// S3, S4 and S5: the same work with and without dependencies.
 fn ordered(
     plan: &mut Plan,
     n: usize,
@@ -171,7 +171,7 @@ fn ordered(
         Row { peers, limit, ..Row::of(names[at], n, &with.tools[0][at]) }
     };
     let (ordered, flat) = (ms(with.tools[0][0].wall), ms(without.tools[0][0].wall));
-    let also = format!("{ordered:.0} ms with the order, {flat:.0} ms without");
+    let also = format!("{ordered:.0} ms with dependencies, {flat:.0} ms without");
     let ours = ordered / flat;
     let times = Row { scenario: names[2], n, unit: "times", ours, also, ..Row::default() };
     let rows = vec![row(0), row(1), times];
@@ -179,7 +179,7 @@ fn ordered(
     Ok(())
 }
 
-/// G10: system calls for each further file.
+/// G10: counts the system calls per additional file.
 fn calls(plan: &mut Plan) -> anyhow::Result<()> {
     let Some(strace) = tools::on_path("strace") else {
         plan.notes.push("system calls are not counted: no `strace` (Debian package)".to_owned());
@@ -199,7 +199,7 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
             traced.extend(command.iter().cloned());
             timed::timed(&traced, &folder.join("log"))?;
             machine_limit::verify(&target, n)?;
-            *count = total_calls(&fs::read_to_string(summary)?).context("strace counts none")?;
+            *count = total_calls(&fs::read_to_string(summary)?).context("no total from strace")?;
         }
     }
     let each = |phase: usize| {
@@ -211,7 +211,7 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
         unit: "calls",
         ours,
         limit: Some(limit),
-        also: format!("a file, from {} to {} of them", CALLS[0], CALLS[1]),
+        also: format!("per file, between {} and {} files", CALLS[0], CALLS[1]),
         ..Row::default()
     };
     let rows = vec![row("S1 calls", each(0), 4.0), row("S2 calls", each(1), 4.0)];
@@ -219,13 +219,15 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The sum in the last line of a summary of strace: seconds, microseconds a call, calls.
+/// Reads the total number of calls from the last line of strace's summary. It follows the columns
+/// for seconds and microseconds per call.
 fn total_calls(summary: &str) -> Option<u64> {
     let total = summary.lines().rev().find(|line| line.trim_end().ends_with(" total"))?;
     total.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// S6: from the start of the process to the first and the last file and to its end.
+/// S6: measures the time from the start of the process until the first file, the last file and the
+/// exit.
 fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     let peers = plan.peers(n);
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(&peers).cloned().collect();
@@ -256,7 +258,8 @@ fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// When the first and the last file were there, and when the process had ended.
+/// Returns the times at which the first file appeared, the last file appeared, and the process
+/// exited.
 fn touches(plan: &Plan, tool: &Tool, n: usize) -> anyhow::Result<[Duration; 3]> {
     let folder = plan.fresh(tool.name)?;
     let target = folder.join("target");
@@ -277,7 +280,7 @@ fn touches(plan: &Plan, tool: &Tool, n: usize) -> anyhow::Result<[Duration; 3]> 
     while names.len() < n {
         let now = watch.next(started + FIRST)?;
         if now.is_empty() {
-            // A tool that has changed nothing until now may also not exit by itself.
+            // Kill the tool: it has stalled and might never exit.
             child.kill().ok();
             child.wait()?;
             bail!("{} wrote {} of {n} files within {FIRST:?}", tool.name, names.len());
@@ -297,7 +300,7 @@ fn touches(plan: &Plan, tool: &Tool, n: usize) -> anyhow::Result<[Duration; 3]> 
     Ok([first.unwrap_or(last), last, exit])
 }
 
-/// Whether this is the name of a file of the work, not of one beside it.
+/// Whether this is the name of a managed file, as opposed to a temporary file.
 fn is_final(name: &str) -> bool {
     name.len() == 7 && name.starts_with('f') && name[1..].bytes().all(|byte| byte.is_ascii_digit())
 }

@@ -1,5 +1,5 @@
-//! Running agents: how soon they repair files (S7) and react beside a busy resource (S8), and what
-//! they cost while nothing happens (S9).
+//! Measures running agents: how soon they repair files (S7), how soon they react while a resource
+//! is busy (S8), and their cost when idle (S9).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,13 +17,13 @@ use crate::processes::Process;
 use crate::processes::agent::Agent;
 use crate::processes::usage::Usage;
 
-/// A file that takes longer counts as lost.
+/// Time limit for the repair of a file.
 const LOST: Duration = Duration::from_secs(5);
 /// How long an agent may take to converge.
 const REST: Duration = Duration::from_secs(120);
-/// How long a converged agent must not have woken up.
+/// An agent counts as idle when it has not woken up for this long.
 const STILL: Duration = Duration::from_millis(500);
-/// Between two damages. The agent has finished with the first one.
+/// Pause before the next file is damaged, so that the agent can finish the previous repair.
 const GAP: Duration = Duration::from_millis(3);
 /// A resource that runs while others are changed.
 pub(super) const BUSY: &str =
@@ -94,7 +94,7 @@ pub(super) fn is_right(file: &Path, content: &str) -> bool {
     machine_limit::is_right(file, content.as_bytes())
 }
 
-/// S7: repairs, beside those of the simplest program that can do it.
+/// S7: measures repairs by the agent and by a minimal baseline program.
 pub(super) fn repair(
     agent: &Path,
     folder: &Path,
@@ -145,7 +145,7 @@ pub(super) fn react(
     for round in 0..rounds.min(20) {
         let at = (round as usize * 7919 + 1) % n;
         let edited = workload::content(at).replace('x', "y");
-        // Earlier edits stay.
+        // Keep the edits of earlier rounds.
         text = text.replace(workload::line(at).as_str(), edited.trim_end());
         let beside = kept.agent.path("graph.new");
         fs::write(&beside, &text)?;
@@ -174,14 +174,14 @@ fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<[f64; 2]> {
     Ok([memory, kept.graph_kib()?])
 }
 
-/// S9: what a converged agent uses in this time.
+/// S9: measures the resource usage of a converged, idle agent.
 pub(super) fn idle(
     agent: &Path,
     folder: &Path,
     n: usize,
     over: Duration,
 ) -> anyhow::Result<Vec<Row>> {
-    // The first files also load the code that all files need, so the difference counts.
+    // Compare two sizes to get the memory per file. This excludes fixed costs such as loaded code.
     let fewer = n / 10;
     let [less, less_text] = resting(agent, &folder.join("fewer"), fewer)?;
     let mut kept = Kept::start(agent, folder, n, "")?;
@@ -204,12 +204,13 @@ pub(super) fn idle(
     Ok(vec![
         row("S9 wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
         row("S9 memory", "MiB", mib, "the whole process".to_owned()),
-        row("S9 each", "KiB", each, format!("each further one from {fewer} on, besides its YAML")),
+        row("S9 each", "KiB", each, format!("per file beyond {fewer}, not counting its YAML")),
         row("S9 instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
     ])
 }
 
-/// The least that a repair takes: a process wakes up, compares, writes a draft and renames it.
+/// Measures the fastest possible repair: a process wakes up, compares the content, writes a
+/// temporary file and renames it.
 fn floor(folder: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>> {
     fs::create_dir_all(folder).context("cannot make a folder")?;
     machine_limit::write(folder, n)?;
@@ -223,7 +224,7 @@ fn floor(folder: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>> 
     damage(folder, n, rounds)
 }
 
-/// The file with which the repairer reports that it watches.
+/// The baseline program creates this file once its watch is active.
 const READY: &str = "ready";
 
 /// Repairs files until it is killed.

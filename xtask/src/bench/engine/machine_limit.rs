@@ -1,4 +1,4 @@
-//! The least that any program has to do for the same result on this machine, on one thread.
+//! The machine's limit: a single-threaded baseline that does only the work that no tool can avoid.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 
 use super::workload;
 
-/// Writes `n` files into a folder, each beside its place and then renamed.
+/// Writes `n` files into a folder. Each is written under a temporary name and then renamed.
 pub(super) fn write(folder: &Path, n: usize) -> anyhow::Result<Duration> {
     let files = files(n);
     let started = Instant::now();
@@ -21,12 +21,12 @@ pub(super) fn write(folder: &Path, n: usize) -> anyhow::Result<Duration> {
     Ok(started.elapsed())
 }
 
-/// Name and content of each file, made before the time is taken.
+/// Generates the name and content of each file, before the measurement starts.
 fn files(n: usize) -> Vec<(String, String)> {
     (0..n).map(|at| (workload::name(at), workload::content(at))).collect()
 }
 
-/// The same, and waits once until the files are on disk.
+/// Writes `n` files, and then syncs them to disk with one call.
 pub(super) fn write_durably(folder: &Path, n: usize) -> anyhow::Result<Duration> {
     let written = write(folder, n)?;
     let started = Instant::now();
@@ -34,7 +34,7 @@ pub(super) fn write_durably(folder: &Path, n: usize) -> anyhow::Result<Duration>
     Ok(written + started.elapsed())
 }
 
-/// One file, written beside its place and renamed.
+/// Writes one file under a temporary name and renames it.
 pub(super) fn put(folder: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
     let beside = folder.join(format!(".{name}.tmp"));
     let mut options = OpenOptions::new();
@@ -80,7 +80,7 @@ pub(super) fn spawn() -> anyhow::Result<Duration> {
 /// The ways to damage a file.
 pub(super) const DAMAGES: [&str; 4] = ["unlink", "truncate", "chmod", "replace"];
 
-/// Damages a file in one of [`DAMAGES`].
+/// Damages a file. `how` is one of [`DAMAGES`].
 pub(super) fn damage(how: &str, folder: &Path, name: &str) -> anyhow::Result<()> {
     let path = folder.join(name);
     match how {
@@ -92,7 +92,7 @@ pub(super) fn damage(how: &str, folder: &Path, name: &str) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Whether a file holds this and has mode 0644.
+/// Whether a file has this content and mode 0644.
 pub(super) fn is_right(path: &Path, content: &[u8]) -> bool {
     let Ok(mut file) = File::open(path) else { return false };
     let mut found = Vec::with_capacity(content.len() + 1);

@@ -1,5 +1,5 @@
-//! `cargo xtask bench engine`: measures the same work done by the agent, by other tools and by the
-//! simplest program that can do it, beside the goals.
+//! `cargo xtask bench engine`: runs the same workload with the agent, with other tools and with a
+//! minimal baseline program. It compares the results with the goals.
 //!
 //! Each round works in a new folder, and nothing is deleted before the end: ext4 checks recently
 //! freed inodes one by one, which makes the next round up to ten times slower.
@@ -35,7 +35,7 @@ pub(super) struct Options {
     /// How many resources [default: 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
-    /// Also run the slow other tools at every size
+    /// Run the other tools at every size, even where they are slow
     #[arg(long)]
     all_peers: bool,
     /// Do not run other tools for comparison
@@ -55,7 +55,7 @@ const SCENARIOS: [&str; 9] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S
 const ARRIVALS: u32 = 40;
 /// How long a converged agent is observed.
 const IDLE: Duration = Duration::from_secs(60);
-/// The same with `--quick`.
+/// Replaces [`IDLE`] with `--quick`.
 const IDLE_QUICK: Duration = Duration::from_secs(5);
 
 /// The plan and the results of one run.
@@ -83,7 +83,7 @@ impl Plan {
         Ok(made.context("cannot make a folder")?.keep())
     }
 
-    /// How often work of this size is repeated. The median counts.
+    /// How often a workload of this size is repeated. The table shows the median.
     fn times(&self, n: usize) -> usize {
         match n {
             _ if self.options.quick => 1,
@@ -93,7 +93,7 @@ impl Plan {
         }
     }
 
-    /// The tools that are measured with work of this size.
+    /// The tools that are measured with a workload of this size.
     fn peers(&self, n: usize) -> Vec<Tool> {
         let all = self.options.all_peers;
         self.peers.iter().filter(|tool| all || n <= tool.most).cloned().collect()

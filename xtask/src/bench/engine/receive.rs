@@ -1,5 +1,6 @@
-//! How soon a received value is in its file while another resource is busy (S8): a value from
-//! another resource, and one that another host exports. A run fails if the busy resource restarts.
+//! Measures how soon a received value reaches its file while another resource is busy (S8). The
+//! value comes from a local resource or from another host's export. The measurement fails if the
+//! busy resource restarts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,11 +16,11 @@ use crate::bench::table::Row;
 use crate::processes::agent::{Agent, replace};
 use crate::processes::{Process, free_port};
 
-/// A value that takes longer counts as lost.
+/// Time limit for a value to reach its file.
 const LOST: Duration = Duration::from_secs(5);
 /// How long agents may take to find each other and to converge.
 const REST: Duration = Duration::from_secs(120);
-/// Between two values. All hosts have finished with the first one.
+/// Pause between two values, long enough for all hosts to process the first value.
 const GAP: Duration = Duration::from_millis(50);
 
 /// Where a value arrives.

@@ -20,12 +20,12 @@ pub(super) struct Figure {
     pub(super) cpu: Duration,
     /// Memory of the largest process; 0 if `/usr/bin/time` is missing.
     pub(super) peak_kib: u64,
-    /// The share of the machine's processors that others used, in percent.
+    /// The share of the machine's processors that other programs used, in percent.
     pub(super) foreign: f64,
 }
 
 impl Row {
-    /// A row of milliseconds.
+    /// Creates a table row with times in milliseconds.
     pub(super) fn of(scenario: &'static str, n: usize, ours: &Figure) -> Row {
         let cpu = ms(ours.cpu);
         let peak = match ours.peak_kib {
@@ -37,11 +37,12 @@ impl Row {
     }
 }
 
-/// Runs a command to its end, its output into `log`. It must succeed.
+/// Runs a command and writes its output to `log`. Fails if the command fails.
 pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> {
     let output = File::create(log).context("cannot write a log")?;
     let peak = log.with_extension("peak");
-    // A child's peak reads no lower than its parent's at the fork: it needs a small parent.
+    // Start the command through a small wrapper, because a child's reported peak memory is at least
+    // its parent's memory at the fork.
     let wrapper = Path::new("/usr/bin/time");
     let mut words = Vec::new();
     if wrapper.is_file() {
@@ -71,7 +72,7 @@ pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> 
     Ok(Figure { wall, cpu, peak_kib: peak_kib.unwrap_or(0), foreign: foreign.min(100.0) })
 }
 
-/// The median of each part.
+/// The median of each field, computed separately.
 pub(super) fn median(figures: &[Figure]) -> Option<Figure> {
     let middle = |part: fn(&Figure) -> Duration| middle(figures.iter().map(part).collect());
     Some(Figure {
@@ -103,13 +104,13 @@ fn total(usage: &Usage) -> Duration {
     of(usage.user_time()) + of(usage.system_time())
 }
 
-/// Ticks that all processors together were busy, from the first line of `/proc/stat`.
+/// The total busy time of all processors in ticks, from the first line of `/proc/stat`.
 fn busy() -> anyhow::Result<u64> {
     let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
     busy_ticks(&text).context("/proc/stat has no line of all processors")
 }
 
-/// User, nice, system, irq, softirq and steal; neither idle nor iowait.
+/// Sums the columns user, nice, system, irq, softirq and steal. Leaves out idle and iowait.
 fn busy_ticks(stat: &str) -> Option<u64> {
     let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
     let ticks: Vec<u64> = fields.map_while(|field| field.parse().ok()).collect();

@@ -1,4 +1,5 @@
-//! Finds the agent and the installed tools that it is compared with, and has each do the work once.
+//! Finds the installed tools to compare the agent with, and prepares the command that runs each
+//! tool once.
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
@@ -19,18 +20,18 @@ pub(super) enum Language {
     Salt,
 }
 
-/// A program that can do the work.
+/// A program that can apply the workload.
 #[derive(Clone, Debug)]
 pub(super) struct Tool {
     /// Its name in the tables.
     pub(super) name: &'static str,
     pub(super) language: Language,
     pub(super) program: PathBuf,
-    /// The largest work for this tool without `--all-peers`. Slow tools take minutes.
+    /// The largest workload for this tool without `--all-peers`. Slow tools take minutes.
     pub(super) most: usize,
 }
 
-/// The other tools: name, language, program, package and largest work.
+/// The other tools: name, language, program, package and largest workload.
 const PEERS: [(&str, Language, &str, &str, usize); 3] = [
     ("cfengine", Language::Cfengine, "cf-agent", "Debian package cfengine3", 100_000),
     ("puppet", Language::Puppet, "puppet", "Debian package puppet-agent", 1000),
@@ -64,7 +65,7 @@ impl Tool {
         Tool { name: "quorate", language: Language::Quorate, program, most: usize::MAX }
     }
 
-    /// Writes the work into `folder`. Returns the command that applies it to `target`.
+    /// Writes the workload into `folder`. Returns the command that applies it to `target`.
     pub(super) fn prepare(
         &self,
         shape: Shape,
@@ -80,7 +81,7 @@ impl Tool {
         };
         let file = folder.join(file);
         fs::create_dir_all(file.parent().unwrap_or(folder)).context("cannot make a folder")?;
-        fs::write(&file, text).context("cannot write the work")?;
+        fs::write(&file, text).context("cannot write the workload")?;
         // cf-agent rejects policies that other users can write.
         fs::set_permissions(&file, Permissions::from_mode(0o600))?;
         let mut command = vec![self.program.clone().into_os_string()];

@@ -1,4 +1,4 @@
-//! The same work in the language of each tool: N files of 100 distinct bytes with mode 0644.
+//! The same workload in the language of each tool: N files of 100 distinct bytes with mode 0644.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -6,18 +6,19 @@ use std::path::Path;
 /// How the files depend on one another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// No order.
+    /// No dependencies.
     Flat,
-    /// Each after the one before it.
+    /// Each file depends on the previous file.
     Chain,
-    /// All but the first and the last after the first, and the last after them.
+    /// Fan-out and fan-in: the middle files depend on the first file, and the last file depends on
+    /// them.
     Wide,
-    /// Each after up to four earlier ones, drawn by a fixed rule.
+    /// Each file depends on up to four earlier files, chosen pseudo-randomly.
     Random,
 }
 
 impl Shape {
-    /// The pairs (first, second).
+    /// The dependencies, as pairs of an earlier and a later file.
     pub(super) fn edges(self, n: usize) -> Vec<(usize, usize)> {
         match self {
             Shape::Flat => Vec::new(),
@@ -61,7 +62,7 @@ pub(super) fn name(at: usize) -> String {
     format!("f{at:06}")
 }
 
-/// A graph file for the agent, with `more` kinds before the files.
+/// A graph file for the agent. `more` is YAML for other resource kinds, inserted before the files.
 pub(super) fn quorate(shape: Shape, n: usize, target: &Path, more: &str) -> String {
     let target = target.display();
     let mut text = format!("graph: bench\nresources:\n{more}  file:\n");
