@@ -21,9 +21,9 @@ const LAST: Duration = Duration::from_secs(10);
 const PACE: Duration = Duration::from_millis(100);
 /// The key of the counter that clients increment.
 const COUNTER: &str = "chaos/counter";
-/// The prefix of the writers' keys, which continue with writer and number.
+/// The prefix of the writers' keys. The writer's id and a sequence number follow it.
 const WRITTEN: &str = "chaos/written/";
-/// Writers, swappers and readers.
+/// The clients: some write keys, some increment the counter by compare-and-swap, and some read.
 const CLIENTS: [Kind; 6] =
     [Kind::Writer(1), Kind::Writer(2), Kind::Swapper, Kind::Swapper, Kind::Reader, Kind::Reader];
 
@@ -42,7 +42,7 @@ pub(super) struct Store {
     ops: Mutex<Vec<Op>>,
 }
 
-/// The running clients. Dropping it waits until each has its last answer.
+/// The running clients. Dropping this value waits until each client has finished its last request.
 pub(super) struct Work {
     stop: Arc<AtomicBool>,
     clients: Vec<JoinHandle<()>>,
@@ -132,8 +132,7 @@ impl Store {
         Ok((value, modified))
     }
 
-    /// The written numbers and the counter that are in the store now, from the first node that
-    /// answers.
+    /// Reads the writers' numbers and the counter from the first node that answers.
     pub(super) fn kept(&self) -> anyhow::Result<(BTreeSet<(u8, u64)>, u64)> {
         let mut answer = Err(anyhow::anyhow!("there are no nodes"));
         for node in 0..self.nodes.len() {

@@ -1,11 +1,10 @@
 //! Checks the answers that clients received against the data in the store.
 //!
 //! Every acknowledged write must be there at the end. No two clients may have swapped the counter
-//! to the same number. No answer may be older than one that was given before its question was
-//! asked, neither in its value nor in its revision. No two members may report different leaders for
-//! one term.
+//! to the same number. Once a client has received a response, no later request may return an older
+//! value or revision. No two members may report different leaders for one term.
 //!
-//! A history without answers or without an election fails, since it shows nothing.
+//! A history without answers or without an election fails, since it proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,13 +64,13 @@ pub(super) struct Verdict {
     pub(super) lost: Vec<String>,
     /// Numbers that were written to the counter more than once, or that are above its final value.
     pub(super) twice: Vec<u64>,
-    /// Responses that are older than an earlier one.
+    /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
     /// Number of additional clusters that answered. 0 if all responses came from one cluster.
     pub(super) clusters: usize,
     /// Terms with more than one leader.
     pub(super) split: Vec<u64>,
-    /// Kinds of events that the history lacks, so that it cannot be checked for them.
+    /// Kinds of events that are missing from the history. The checks that need them prove nothing.
     pub(super) unseen: Vec<&'static str>,
 }
 
@@ -92,8 +91,8 @@ impl Verdict {
 /// The elected leaders by term.
 pub(super) type Elections = BTreeMap<u64, BTreeSet<String>>;
 
-/// Checks a history. `kept` are the written numbers and `counter` is the counter in the store at
-/// the end. `elections` come from the logs of the members.
+/// Checks a history. `kept` and `counter` are the final contents of the store: the writers' numbers
+/// and the counter. `elections` come from the logs of the members.
 pub(super) fn judge(
     ops: &[Op],
     kept: &BTreeSet<(u8, u64)>,
@@ -154,10 +153,10 @@ fn stale(ops: &[Op]) -> Vec<String> {
         }
         if op.counter().is_some_and(|seen| seen < counter) {
             let seen = op.counter().unwrap_or(0);
-            stale.push(format!("h{} said {seen} at {} us, after {counter}", op.node, op.begin));
+            stale.push(format!("h{} read {seen} at {} us, after {counter}", op.node, op.begin));
         } else if op.revision < revision {
             let seen = op.revision;
-            let text = format!("h{} said revision {seen} at {} us", op.node, op.begin);
+            let text = format!("h{} returned revision {seen} at {} us", op.node, op.begin);
             stale.push(format!("{text}, after {revision}"));
         }
     }

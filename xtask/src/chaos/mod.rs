@@ -1,8 +1,9 @@
-//! `cargo xtask chaos`: breaks real nodes by schedules while clients write and read, repairs them,
-//! and compares the responses that clients received with the data in the store.
+//! `cargo xtask chaos`: injects scheduled faults into real nodes while clients write and read. It
+//! then repairs the nodes and compares the responses that clients received with the data in the
+//! store.
 //!
-//! Faults are commands of `cargo xtask cluster`. Each schedule follows from its seed, has its own
-//! cluster and adds a line to a history file.
+//! Faults are commands of `cargo xtask cluster`. Each schedule is generated from its seed, has its
+//! own cluster and adds a line to a history file.
 
 mod clients;
 mod deploys;
@@ -42,9 +43,9 @@ use crate::ui::counted;
 /// Time limit from the last heal until the cluster is healthy and all exports are collected. The
 /// time of the repair itself does not count, because it depends on the machine.
 const CONVERGED: Duration = Duration::from_secs(15);
-/// A cluster that takes longer has not recovered.
+/// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
-/// How long nodes that follow deploys may take to become healthy, before they get the last one.
+/// Time limit for the nodes to become healthy before the final deploy.
 const REPAIR: &str = "45s";
 /// Time between two checks. Each check starts a process in every node, which slows the recovery.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -83,7 +84,7 @@ pub(crate) struct Args {
     /// Only print the schedules
     #[arg(long)]
     plan: bool,
-    /// Run only schedules that are not in the history with the same programs
+    /// Skip schedules that the history file already lists for the same build
     #[arg(long)]
     resume: bool,
     /// Write a report of the faults and results as a page of the book
@@ -125,7 +126,7 @@ struct Outcome {
     converged: Option<Duration>,
     /// The time from the last heal until all nodes had collected all new exports.
     spread: Option<Duration>,
-    /// Nodes that ran a part of a deploy, or one for others.
+    /// Nodes that applied an incomplete deploy, or a deploy meant for other nodes.
     misled: Vec<String>,
 }
 
@@ -170,7 +171,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.resume {
         let (there, _) = played()?;
         left.retain(|row| there.iter().all(|old| old.seed != row.seed));
-        println!("played before: {} of {}, says {}", there.len(), asked.len(), file.display());
+        println!("played before: {} of {}, see {}", there.len(), asked.len(), file.display());
     }
     side_by_side(&args, &Mutex::new(left.into_iter()), &folder, &file)?;
     let (rows, before) = played()?;
@@ -284,10 +285,11 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let (refused, mut attempts) = trouble(cluster, start, events).await?;
     tokio::time::sleep_until(start + args.over).await;
     if args.tls {
-        // New nodes need a token, which requires a quorum.
+        // Heal the network first, because new nodes need a token, and creating a token needs a
+        // quorum.
         must(cluster, &["heal"]).await?;
-        // `up` waits for all nodes below, and gives up on one that has exited. Without a stopped
-        // node, this fails, which does not matter.
+        // Start all stopped nodes, because `up` below fails if a node has exited. Ignore the exit
+        // code: `start` fails if no node is stopped.
         verb(cluster, &["start", "--all"]).await?;
     }
     let text = exported_notes::text("after", seed);
@@ -295,11 +297,11 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // A deploy needs a healthy cluster, so this waits for one.
+    // A deploy needs a healthy cluster, so let `up` wait in that case.
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
-    // While no node can deploy, this fails, and is repeated.
+    // Retry the repair, because it fails until some node is able to deploy.
     let within = if args.tls { GIVEN_UP } else { TOKEN };
     let (exit, printed) = insist(cluster, &repair.collect::<Vec<_>>(), within).await?;
     if exit != 0 {
@@ -338,7 +340,7 @@ fn directory(
     }))
 }
 
-/// Nodes that ran a part of a deploy, or one that was not for them.
+/// Finds nodes that applied an incomplete deploy, or a deploy meant for other nodes.
 async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     for node in (1..=args.nodes).filter(|_| args.tls) {
@@ -348,8 +350,8 @@ async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Res
     Ok(wrong)
 }
 
-/// Runs all events at their times; returns the network faults that this machine does not support,
-/// and the deploys.
+/// Runs each event at its scheduled time. Returns the attempted deploys and the network faults that
+/// this machine does not support.
 async fn trouble(
     cluster: &str,
     start: tokio::time::Instant,
@@ -364,7 +366,8 @@ async fn trouble(
             let (path, node) = (site.path().display().to_string(), on.map(|n| format!("h{n}")));
             let mut words = vec!["deploy", &path, "--wait", "0"];
             words.extend(node.iter().flat_map(|node| ["--on", node]));
-            // Without a quorum or a running node, nothing is deployed. That is no failure.
+            // Without a quorum or a running node, nothing is deployed. The schedule continues
+            // anyway.
             verb(cluster, &words).await?;
             continue;
         }
@@ -372,7 +375,7 @@ async fn trouble(
         let within = if patient { TOKEN } else { Duration::ZERO };
         let (exit, text) = insist(cluster, &words(action), within).await?;
         match (exit, action.kind()) {
-            // Without a quorum, the size cannot be changed. That is no failure.
+            // Without a quorum, the size cannot be changed. The schedule continues anyway.
             (0, _) | (_, Some(Kind::Size | Kind::Rollback)) => {}
             (NO_EFFECT, Some(kind @ (Kind::Loss | Kind::Delay | Kind::Rate))) => {
                 refused.push((kind, text.trim().trim_start_matches("error: ").to_owned()));
@@ -392,7 +395,7 @@ async fn versions(cluster: &str) -> anyhow::Result<BTreeMap<String, String>> {
         words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).map(str::to_owned)
     };
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    // The name of the distributor follows the version.
+    // Remove the distribution's suffix from the kernel version.
     let kernel = kernel.trim().split('-').next().unwrap_or_default().to_owned();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let asked = ["quorate", "etcd"].into_iter().zip(text.lines().map(number));
@@ -429,7 +432,7 @@ async fn spread(
 /// The elections in the members' logs.
 async fn elections(cluster: &str) -> anyhow::Result<history::Elections> {
     let command = format!("grep -h 'elected leader' {STATE}/etcd.log* || true");
-    // A removed node has no logs, but the others do.
+    // Ignore the exit code: a removed node has no logs, but the logs of the other nodes are enough.
     let (_, logs) = verb(cluster, &["exec", "--all", "--", &command]).await?;
     Ok(history::elections(&logs))
 }
@@ -472,14 +475,14 @@ fn words(action: &Action) -> Vec<String> {
         Action::Rollback(n) => {
             all(&["exec", &host(n), "--", "quorate", "deploy", "rollback", "--wait", "0"])
         }
-        // The directory of a deploy is created just before it.
+        // The arguments of a deploy are built later, when its directory has been created.
         Action::Deploy(..) => Vec::new(),
     }
 }
 
 /// Waits until the cluster is healthy; returns the time since `start`.
 async fn converged(cluster: &str, start: Instant) -> anyhow::Result<Option<Duration>> {
-    // The cluster does not report this by itself, so its status is polled.
+    // Poll the status, because no event reports that the cluster is healthy.
     while start.elapsed() < GIVEN_UP {
         if verb(cluster, &["status"]).await?.0 == 0 {
             return Ok(Some(start.elapsed()));
@@ -515,7 +518,7 @@ async fn verb(cluster: &str, words: &[impl AsRef<str>]) -> anyhow::Result<(i32, 
     command.arg("cluster").args(words.iter().map(AsRef::as_ref)).env("QUORATE_CLUSTER", cluster);
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(VERB, command.output()).await;
-    let output = output.with_context(|| format!("no end within {} s", VERB.as_secs()))??;
+    let output = output.with_context(|| format!("timed out after {} s", VERB.as_secs()))??;
     let (out, err) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     Ok((output.status.code().unwrap_or(-1), format!("{out}{err}")))

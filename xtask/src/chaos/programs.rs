@@ -8,7 +8,7 @@ use crate::{lab, paths};
 /// The sources of the agent and of the toolkit. Changes of other files do not matter.
 const SOURCES: [&str; 4] = ["src", "xtask", "Cargo.toml", "Cargo.lock"];
 
-/// The programs as they are now; the agent is built first if it has to be.
+/// Identifies the current programs. Builds the agent first if necessary.
 ///
 /// # Errors
 /// No engine answers, or there is no image.
@@ -17,7 +17,7 @@ pub(super) fn now() -> anyhow::Result<Build> {
     let commit = git(&["rev-parse", "HEAD"]).unwrap_or_default();
     let changed = git(&[&["status", "--porcelain", "--"], &SOURCES[..]].concat());
     let unchanged = changed.is_some_and(|files| files.is_empty());
-    // A given agent may be built from any commit.
+    // An agent from `QUORATE_AGENT` is never exact, because it may come from any commit.
     let exact = unchanged && !commit.is_empty() && std::env::var_os("QUORATE_AGENT").is_none();
     Ok(Build { commit, exact, image })
 }
@@ -26,7 +26,7 @@ pub(super) fn now() -> anyhow::Result<Build> {
 fn git(words: &[&str]) -> Option<String> {
     let root = paths::root();
     let mut git = Command::new("git");
-    // The clone may belong to another user.
+    // Set `safe.directory`, because the clone may belong to another user.
     git.arg("-c").arg(format!("safe.directory={}", root.display())).args(words);
     let output = git.current_dir(root).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -1,5 +1,5 @@
-//! A line of the history file: one schedule, the programs that it ran with, and its results. With
-//! these lines, an interrupted campaign can go on later.
+//! A line of the history file: one schedule, the programs that it ran with, and its results.
+//! `--resume` uses these lines to continue an interrupted run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use super::Outcome;
 use super::history::{Act, largest_gap};
 use super::schedule::{Event, Frame, Kind, describe};
 
-/// Version of the lines and of the checks. Increase this when one of them changes. Lines with
-/// another version do not count.
+/// Version of the line format and of the checks. Increase it when either changes. Lines with
+/// another version are ignored.
 const SCHEMA: u8 = 2;
 /// Number of problems to keep for each schedule.
 const WRONG: usize = 3;
@@ -48,13 +48,13 @@ pub(super) struct Row {
     pub(super) tls: bool,
     /// Duration of the schedule.
     pub(super) seconds: u64,
-    /// The kinds of faults that it could contain.
+    /// The kinds of faults that the schedule could contain.
     pub(super) kinds: Vec<Kind>,
     /// The planned events as text.
     pub(super) schedule: String,
     /// The programs.
     pub(super) build: Build,
-    /// The day on which it ran.
+    /// The day on which the schedule ran.
     pub(super) day: String,
     /// Versions of the programs and of the machine.
     pub(super) versions: BTreeMap<String, String>,
@@ -74,7 +74,7 @@ pub(super) struct Row {
     pub(super) lost: usize,
     /// Number of values that were written to the counter more than once.
     pub(super) twice: usize,
-    /// Number of responses that were older than an earlier one.
+    /// Number of responses that returned older data than an earlier response.
     pub(super) stale: usize,
     /// Number of terms with two leaders.
     pub(super) split: usize,
@@ -106,7 +106,7 @@ impl Row {
         }
     }
 
-    /// Whether it is the result of a requested schedule.
+    /// Whether this row is a result for the schedule `asked`.
     pub(super) fn answers(&self, asked: &Row) -> bool {
         let about = |row: &Row| (row.schema, row.seed, row.nodes, row.tls, row.seconds);
         let same = about(self) == about(asked) && self.schedule == asked.schedule;

@@ -52,7 +52,7 @@ do not count.
     let _ok = write!(
         text,
         "`cargo xtask chaos --plan --seeds {least} {flags}` prints \
-         what is done\nin a schedule, and when; without `--plan` it is played.\n\n{}\
+         the events\nof a schedule and their times. Without `--plan`, it runs them.\n\n{}\
          This page is written by\n`cargo xtask chaos --seeds {least}..{most} {flags} --resume \
          --report FILE`.\n",
         versions(rows),
@@ -118,13 +118,13 @@ fn claims(rows: &[Row]) -> String {
     text
 }
 
-/// Describes the longest of the chosen times.
+/// Describes the longest of the durations that `pick` selects.
 fn longest(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> String {
     let most = rows.iter().filter_map(pick).max().map(Duration::from_millis);
     format!("the longest took {}", took(most))
 }
 
-/// Number of schedules whose chosen time is missing or too long.
+/// Counts the schedules in which the duration that `pick` selects is missing or too long.
 fn late(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> usize {
     let soon = |row: &Row| pick(row).is_some_and(|ms| Duration::from_millis(ms) <= CONVERGED);
     rows.iter().filter(|row| !soon(row)).count()

@@ -1,7 +1,8 @@
 //! Makes a schedule of faults from a seed.
 //!
-//! It plans only faults that the nodes can have in their state at that time, and one cut and one
-//! bad network at a time. The caller repairs what is still broken at the end.
+//! A schedule contains only faults that are possible in the nodes' state at that time. At most one
+//! cut and one degraded network are active at once. The caller repairs the remaining faults at the
+//! end.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,18 +14,18 @@ use crate::random::Dice;
 
 /// The shortest and the longest time between two events, in milliseconds.
 const GAP_MS: (u64, u64) = (700, 3500);
-/// One of this many events is a power failure of all nodes. These events are rare, because no node
-/// answers for a while afterwards.
+/// On average, one in this many events is a power failure of all nodes. These events are rare,
+/// because no node answers for a while afterwards.
 const BLACKOUT: u64 = 24;
-/// Minimum number of running nodes before one of them leaves.
+/// A node may leave only if at least this many nodes are running.
 const LEAST: usize = 4;
 /// The desired sizes that an event can set.
 const SIZES: [u8; 3] = [1, 3, 5];
 /// Packet loss in percent. With more, connections do not work at all.
 const LOSSES: [u32; 3] = [5, 15, 30];
-/// Delays in milliseconds: up to a heartbeat, and several heartbeats.
+/// Delays in milliseconds. Two are shorter than etcd's heartbeat interval, and one is longer.
 const DELAYS: [u32; 3] = [20, 80, 200];
-/// Limits in kbit/s. Members need less to keep up, but would use more.
+/// Rate limits in kbit/s. They slow a member down, but still let it keep up.
 const RATES: [u32; 3] = [1000, 2000, 4000];
 
 /// A kind of fault. Repairs have no kind.
@@ -71,7 +72,7 @@ impl Kind {
 pub(super) enum Bad {
     /// The percentage of received packets that are lost.
     Loss(u32),
-    /// The delay of answers to it, in milliseconds.
+    /// The delay of answers to the node, in milliseconds.
     Delay(u32),
     /// The limit of its sending rate, in kbit/s.
     Rate(u32),
@@ -80,31 +81,31 @@ pub(super) enum Bad {
 /// A step of a schedule. Nodes have numbers from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Its power fails.
+    /// The node loses power.
     Kill(u8),
-    /// They lose power at once.
+    /// These nodes lose power at the same time.
     KillAll(Vec<u8>),
-    /// It is shut down.
+    /// The node is shut down.
     Stop(u8),
-    /// It comes back with its disk.
+    /// The node restarts with its old data.
     Start(u8),
-    /// It hangs.
+    /// The node hangs.
     Pause(u8),
-    /// It continues.
+    /// The paused node resumes.
     Unpause(u8),
-    /// It leaves permanently.
+    /// The node leaves permanently.
     Leave(u8),
-    /// It joins, with an empty disk.
+    /// The node joins with an empty disk.
     Join(u8),
-    /// These are cut off from all others.
+    /// These nodes are cut off from all others.
     Cut(Vec<u8>),
     /// Packets from these nodes to the other nodes are lost.
     Mute(Vec<u8>),
-    /// Its network is degraded.
+    /// The node's network is degraded.
     Worsen(u8, Bad),
     /// All cuts and other network faults end.
     Heal,
-    /// Sets the desired number of voters through a node, which rejects it without a quorum.
+    /// Sets the desired number of voters through a node. The request fails without a quorum.
     Resize(u8, u8),
     /// Deploys a directory with this number, to all nodes or to one.
     Deploy(u32, Option<u8>),
@@ -197,7 +198,7 @@ pub(super) struct Frame {
     pub(super) over: Duration,
     /// Whether new nodes need a token, which only nodes with a quorum can create.
     pub(super) tokens: bool,
-    /// The kinds of faults that it can contain.
+    /// The kinds of faults that the schedule can contain.
     pub(super) kinds: Vec<Kind>,
 }
 
@@ -211,8 +212,8 @@ struct World {
     /// Whether the cluster was resized to one voter. This stays set, because a later resize can
     /// fail.
     alone: bool,
-    /// Whether new nodes need a token, which only nodes with a quorum can create. Such nodes also
-    /// follow deploys.
+    /// Whether new nodes need a token, which only nodes with a quorum can create. If set, all nodes
+    /// also follow deploys.
     tokens: bool,
     /// Number of deployed directories.
     deploys: u32,
@@ -240,8 +241,8 @@ impl World {
         }
     }
 
-    /// The actions that are possible now. If several faults are active, they are mostly repairs,
-    /// because the checks need responses.
+    /// The actions that are possible now. If several faults are active, most actions are repairs,
+    /// because the checks need a cluster that responds.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));
@@ -261,8 +262,9 @@ impl World {
             one(&up, Action::Kill);
             one(&up, Action::Stop);
             one(&up, Action::Pause);
-            // A node can leave only with the help of the others. The only voter may keep its data
-            // instead, which would be removed with its node.
+            // Let a node leave only while no fault is active, because leaving needs the other
+            // nodes. Never do so with a single voter: it might keep the cluster's data, which would
+            // then be deleted with its node.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }
