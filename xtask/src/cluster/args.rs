@@ -121,7 +121,7 @@ pub(crate) enum Verb {
     Ls,
     /// Remove leftovers of killed commands, and old images
     Gc {
-        /// Minimum age of leftovers whose command ran on another machine
+        /// Minimum age for removing leftovers that a command on another machine created
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -136,7 +136,7 @@ pub(crate) enum Verb {
         #[arg(long, requires = "verb")]
         check: bool,
     },
-    /// Write the same clusters as Compose files to compose/
+    /// Write Compose files for the preset clusters to compose/
     Compose {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
@@ -154,7 +154,7 @@ pub(crate) struct Shape {
     #[arg(long, default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
     pub(crate) nodes: u8,
-    /// How many of them are voters; 3, or all if there are fewer
+    /// Number of voters; by default 3, or all nodes if there are fewer
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
     pub(crate) voters: Option<u8>,
     /// No access to other networks, and no published ports
@@ -172,7 +172,8 @@ pub(crate) struct Shape {
     /// Private subnet of the nodes, with 256 addresses; by default the first free one in 10.91
     #[arg(long, value_name = "CIDR", value_parser = addresses::parse_subnet)]
     pub(crate) subnet: Option<[u8; 3]>,
-    /// Publish the client port of node n on this port plus n; by default the first free block
+    /// Base for published client ports: node n gets this port plus n; by default the first free
+    /// block
     #[arg(long, value_name = "PORT", value_parser = addresses::parse_ports)]
     #[arg(conflicts_with = "internal")]
     pub(crate) publish_base: Option<u16>,
@@ -186,7 +187,7 @@ impl Shape {
         self.of_image(cluster, (&image.tag, &image.key))
     }
 
-    /// As something wanted, of an image with this tag and key.
+    /// Builds the wanted cluster from these settings and an image's tag and key.
     fn of_image(&self, cluster: &str, (tag, key): (&str, &str)) -> Wanted {
         Wanted {
             cluster: cluster.to_owned(),
@@ -234,7 +235,8 @@ pub(crate) struct Up {
     /// Do not start agents in the nodes
     #[arg(long, conflicts_with_all = ["voters", "insecure"])]
     pub(crate) no_agents: bool,
-    /// Start the nodes of this example from `examples/`, with its first files, to follow it by hand
+    /// Set up the nodes and initial files of this example from `examples/`, so that you can follow
+    /// its steps
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
     pub(crate) example: Option<String>,
     /// Start agents with `empty` instead of a graph file, then deploy this directory to them
@@ -263,7 +265,7 @@ impl Up {
         Ok(())
     }
 
-    /// As something wanted, of an image with this tag and key.
+    /// Builds the wanted cluster from the arguments of `up` and an image's tag and key.
     pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
         let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
         let example = self.described.as_ref().map(|example| example.agent);
@@ -310,16 +312,18 @@ pub(crate) struct Logs {
 }
 
 #[derive(clap::Args)]
-#[command(after_help = "Exit code: the command's own; 6 when it timed out; with several nodes 1 \
-    when it failed in all, 8 when in some.")]
+#[command(
+    after_help = "Exit code: the command's own, or 6 after a timeout. With several nodes: 1 \
+    if the command failed on all nodes, 8 if it failed on some."
+)]
 pub(crate) struct Exec {
     /// The node; separate several with commas
     #[arg(required_unless_present = "all")]
     pub(crate) node: Option<String>,
-    /// Run it in every node
+    /// Run the command in every node
     #[arg(long, conflicts_with = "node")]
     pub(crate) all: bool,
-    /// Kill it after this long
+    /// Kill the command after this time
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub(crate) timeout: Duration,
     /// The command
@@ -335,8 +339,8 @@ Examples:
   cargo xtask cluster exec h1 -- quorate deploy status   which node runs what
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
-Start the nodes with `cargo xtask cluster up --deploy DIR`: others do not follow deploys.
-Exit code: that of `quorate deploy`.")]
+Start the nodes with `cargo xtask cluster up --deploy DIR`, or they will ignore deploys.
+Exits with the exit code of `quorate deploy`.")]
 pub(crate) struct Deploy {
     /// The directory, or a single graph file
     #[arg(value_name = "DIR")]
@@ -365,7 +369,7 @@ pub(crate) enum CutVerb {
     Isolate(Isolate),
     /// Let each node reach its two neighbours only
     Ring(CutArgs),
-    /// Split the other nodes into two halves that only this node reaches
+    /// Cut the other nodes into two halves; only this node reaches both
     Bridge {
         /// The node that reaches both halves
         #[arg(value_name = "H")]
@@ -375,7 +379,7 @@ pub(crate) enum CutVerb {
     },
     /// Drop some packets that a node receives from other nodes
     Loss {
-        /// The nodes, several with commas, and how much: `h3 20%`
+        /// The nodes (comma-separated) and the packet loss, such as `h3 20%`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Percentage of packets to drop
@@ -389,7 +393,7 @@ pub(crate) enum CutVerb {
     },
     /// Delay the answers that a node receives from other nodes
     Delay {
-        /// The nodes, several with commas, and how much: `h2 50ms`
+        /// The nodes (comma-separated) and the delay, such as `h2 50ms`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Delay in milliseconds
@@ -407,7 +411,7 @@ pub(crate) enum CutVerb {
     },
     /// Limit how fast a node can send
     Rate {
-        /// The nodes, several with commas, and how much: `h1 500kbit`
+        /// The nodes (comma-separated) and the rate, such as `h1 500kbit`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Limit in kbit/s
@@ -444,7 +448,7 @@ impl CutVerb {
 pub(crate) enum NodeVerb {
     /// Add nodes, and wait until they are ready; they become voters if the cluster needs more
     Add {
-        /// Their names; by default the lowest free ones
+        /// Names of the new nodes; by default the lowest free names
         #[arg(value_name = "H")]
         nodes: Vec<String>,
         /// How many nodes to add
@@ -462,7 +466,7 @@ pub(crate) enum NodeVerb {
         /// The nodes
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
-        /// Remove them without waiting for them to leave the cluster
+        /// Remove the nodes without waiting for them to leave the cluster
         #[arg(long)]
         force: bool,
         #[command(flatten)]

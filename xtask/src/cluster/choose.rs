@@ -9,7 +9,7 @@ use crate::engine::Engine;
 /// The values of `--engine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Choice {
-    /// The engine that has the cluster, or one that answers; else plain processes
+    /// The engine that runs the cluster, else any available engine, else plain processes
     Auto,
     /// Docker, or Podman through its socket
     Docker,

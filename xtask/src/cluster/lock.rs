@@ -1,5 +1,5 @@
-//! The lock of a cluster, which only one process of this machine can hold, and the owners of
-//! clusters.
+//! Locks a cluster, so that only one process on this machine changes it at a time. Also identifies
+//! the processes that own clusters.
 
 use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, Write};
@@ -15,7 +15,7 @@ pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// This process as an owner.
+/// Identifies this process as the owner of a cluster.
 pub(crate) fn me() -> Owner {
     let pid = std::process::id();
     Owner { place: place(), pid, started: started(pid).unwrap_or_default() }
@@ -32,7 +32,7 @@ pub(crate) fn owned(owner: &Owner) -> Owned {
     }
 }
 
-/// Boot and process namespace. A pid is only unique within them.
+/// Identifies the current boot and pid namespace. A pid is only unique within them.
 fn place() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
@@ -67,7 +67,8 @@ pub(crate) struct Lock {
 /// Takes the lock of a cluster name for this user.
 ///
 /// # Errors
-/// Another process of this user holds it. The error names that process and its start.
+/// Another process of this user holds the lock. The error names that process and says how long it
+/// has been working.
 pub(crate) fn lock(cluster: &str) -> anyhow::Result<Lock> {
     let folder = runtime_folder();
     std::fs::create_dir_all(&folder)?;
@@ -98,7 +99,8 @@ pub(crate) async fn turn() -> anyhow::Result<Lock> {
     let wait = || -> std::io::Result<Lock> {
         let folder = runtime_folder();
         std::fs::create_dir_all(&folder)?;
-        // Cluster names never start with a dot.
+        // This name cannot collide with a cluster's lock, because cluster names never start with a
+        // dot.
         let path = folder.join(".places.lock");
         let file = File::options().create(true).truncate(false).write(true).open(path)?;
         file.lock()?;

@@ -43,7 +43,7 @@ pub(super) fn schema(verb: Option<&str>, check: bool) -> anyhow::Result<ExitCode
             return Err(Exit::error(Exit::FAILED, wrong));
         }
     }
-    println!("as the schema of {verb} says");
+    println!("the input matches the schema of {verb}");
     Ok(ExitCode::SUCCESS)
 }
 

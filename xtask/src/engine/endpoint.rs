@@ -88,7 +88,7 @@ fn of(given: &Given) -> Result<Endpoint, String> {
     }
     let folder = given.folder.clone().unwrap_or_default();
     let config = std::fs::read_to_string(folder.join("config.json")).unwrap_or_default();
-    // docker also ignores a file that it cannot read.
+    // Ignore an unreadable file, as docker does.
     let config: Config = serde_json::from_str(&config).unwrap_or_default();
     let name = given.context.clone().unwrap_or(config.current_context);
     if name.is_empty() || name == DEFAULT {

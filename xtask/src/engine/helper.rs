@@ -18,7 +18,8 @@ const MEMORY: i64 = 32 << 20;
 pub(crate) struct HelperSpec {
     /// Tag of the image.
     pub(crate) image: String,
-    /// Id of the container whose network it uses. Without one, it only has a loopback device.
+    /// Id of the container whose network the helper joins. With `None`, the helper has only a
+    /// loopback device.
     pub(crate) beside: Option<String>,
     /// The shell script.
     pub(crate) script: String,
@@ -73,8 +74,8 @@ impl Engine {
 
     async fn help_out(&self, id: &str) -> Answer<(i64, Vec<String>)> {
         self.power(id, Power::Start).await?;
-        // The call returns an error for every exit code except 0. In both cases, the container has
-        // ended.
+        // Ignore the result: the call reports a non-zero exit code as an error, but the container
+        // has ended either way.
         if let Backend::Docker(docker) = &self.backend {
             let _ended =
                 docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;

@@ -49,8 +49,7 @@ impl Engine {
         Ok(docker.tag_image(image, Some(options)).await?)
     }
 
-    /// When the image was last tagged, in RFC 3339 and UTC. The order of such texts is the order of
-    /// time.
+    /// When the image was last tagged, in RFC 3339 and UTC. These strings sort chronologically.
     pub(crate) async fn image_tagged(&self, id: &str) -> Answer<String> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -90,9 +89,8 @@ impl Engine {
         Ok(listed.into_iter().map(image).collect())
     }
 
-    /// Removes an image's tag, and with its last tag also the image. Succeeds if it does not exist.
-    /// Returns `false` and keeps the image if a container uses it, which may belong to another
-    /// user.
+    /// Removes a tag. Removing the last tag also removes the image. Succeeds if the tag does not
+    /// exist. Returns `false` and keeps the image if any user's container uses it.
     pub(crate) async fn remove_image(&self, tag: &str) -> Answer<bool> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

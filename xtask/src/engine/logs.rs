@@ -10,8 +10,8 @@ use super::{Answer, Backend, Engine, EngineError};
 /// A line of a container's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogLine {
-    /// When the engine read it, in RFC 3339 and UTC with nanoseconds. The order of such texts is
-    /// the order of time.
+    /// When the engine read the line, in RFC 3339 and UTC with nanoseconds. These strings sort
+    /// chronologically.
     pub(crate) stamp: String,
     /// The line without its end.
     pub(crate) text: String,

@@ -1,9 +1,9 @@
 //! The API of a container engine, with plain values. `local` implements the same API with nodes
 //! that are plain processes.
 //!
-//! Only this module uses bollard. Errors are distinguished by status code, never by text, and
-//! requests use no field newer than API 1.41: bollard 0.21 sends no version, so the engine reads
-//! requests as its newest.
+//! Only this module uses bollard. Errors are distinguished by status code, never by text. Requests
+//! use no field newer than API 1.41. bollard 0.21 sends no API version, so each engine interprets
+//! requests according to its own newest version.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -224,7 +224,7 @@ pub(crate) struct NetworkSpec {
 pub(crate) struct ContainerSpec {
     /// Its name.
     pub(crate) name: String,
-    /// Host name inside, and alias in the network.
+    /// The host name inside the container, which is also its alias in the network.
     pub(crate) host: String,
     /// Tag of the image.
     pub(crate) image: String,
@@ -232,9 +232,9 @@ pub(crate) struct ContainerSpec {
     pub(crate) command: Vec<String>,
     /// Name of the network.
     pub(crate) network: String,
-    /// Fixed address in it.
+    /// The container's fixed address in the network.
     pub(crate) address: String,
-    /// A port of the container, published on this port of the host's loopback.
+    /// A port of the container, and the port on the host's loopback address where it is published.
     pub(crate) publish: Option<(u16, u16)>,
     /// The name of a volume, and the folder of the container where it is mounted.
     pub(crate) state: Option<(String, String)>,
@@ -290,7 +290,7 @@ impl Engine {
         matches!(self.backend, Backend::Local(_))
     }
 
-    /// The engine's description of itself, from the start of the connection.
+    /// The engine's description of itself, as received when connecting.
     pub(crate) fn about(&self) -> &About {
         &self.about
     }

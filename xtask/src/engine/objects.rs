@@ -150,8 +150,8 @@ impl Engine {
         };
         let options = query::KillContainerOptionsBuilder::new().signal("INT").build();
         docker.kill_container(id, Some(options)).await?;
-        // The call returns an error for every exit code except 0. In both cases, the container has
-        // ended.
+        // Ignore the result: the call reports a non-zero exit code as an error, but the container
+        // has ended either way.
         let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
         Ok(())
     }
@@ -197,7 +197,7 @@ impl Engine {
         };
         let options = query::RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         match gone(docker.remove_container(id, Some(options.clone())).await) {
-            // Another program is removing it. Wait until it has finished.
+            // Another program is removing the container. Wait until it has finished.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 removed(docker, id).await;
                 gone(docker.remove_container(id, Some(options)).await)
@@ -310,8 +310,8 @@ async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> 
 async fn kill(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
     let options = query::KillContainerOptionsBuilder::new().signal("KILL").build();
     docker.kill_container(id, Some(options)).await?;
-    // The call returns an error for every exit code except 0. In both cases, the container has
-    // ended.
+    // Ignore the result: the call reports a non-zero exit code as an error, but the container has
+    // ended either way.
     let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
     Ok(())
 }

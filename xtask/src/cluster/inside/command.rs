@@ -1,13 +1,13 @@
 //! Runs a command in a node, with a timeout.
 //!
-//! The timeout runs inside the node, because a command continues when its client has gone. The
-//! output streams are also joined inside the node, because their order would vary otherwise.
+//! The timeout runs inside the node, because a command continues when its client has disconnected.
+//! The output streams are also joined inside the node, because their order would vary otherwise.
 
 use std::time::{Duration, Instant};
 
 use crate::engine::{Answer, Engine, ExecRequest};
 
-/// Extra time for the answer after the timeout inside the node. After that, the node counts as
+/// How much longer than the command's timeout to wait for an answer. After that, the node counts as
 /// dead.
 const GRACE: Duration = Duration::from_secs(5);
 /// Marks a command and its child processes, so that all of them can be killed after a timeout.

@@ -117,8 +117,9 @@ fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
 }
 
 /// Writes a file in a node. Programs in the node see either the old or the new content, never a
-/// part of it, because the file is written beside its place and then renamed. If the node does not
-/// run, no program can read the file, and renaming is not possible.
+/// part of it, because the file is written under a temporary name and then renamed. In a stopped
+/// node, the file is written directly: renaming is not possible there, and no program can be
+/// reading it.
 pub(crate) async fn put(
     engine: &Engine,
     node: &Container,
@@ -161,7 +162,8 @@ async fn in_node(engine: &Engine, id: &str, command: &str) -> anyhow::Result<()>
     }
 }
 
-/// A file with the parent folders that the image lacks, for a node that does not run.
+/// The archive entries for copying a file into a stopped node: the file, and any parent folders
+/// that the image lacks.
 pub(crate) fn entries(path: &str, bytes: &[u8], mode: u32) -> Vec<FileEntry> {
     let path = path.trim_start_matches('/');
     let folders = path.match_indices('/').map(|(at, _)| &path[..at]);

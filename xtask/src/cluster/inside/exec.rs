@@ -18,7 +18,7 @@ use crate::paths::Exit;
 /// Runs the command. An interrupt also ends the processes that it started.
 ///
 /// # Errors
-/// Some nodes cannot run the command, or not in time. The output of the others is printed first.
+/// Some nodes cannot run the command, or time out. The output of the others is printed first.
 pub(crate) async fn exec(
     engine: &Engine,
     global: &Global,

@@ -15,7 +15,7 @@ use crate::cluster::plan::names;
 use crate::engine::{Answer, Engine, LogLine, Trouble};
 use crate::paths::Exit;
 
-/// With `--follow`, the time that a line waits for older lines of other nodes.
+/// With `--follow`, how long a line is buffered in case older lines arrive from other nodes.
 const WINDOW: Duration = Duration::from_millis(250);
 /// Time between two checks whether a stopped node runs again.
 const LOOK: Duration = Duration::from_millis(500);
@@ -179,8 +179,8 @@ async fn merge(
     Ok(())
 }
 
-/// A time stamp with milliseconds. The number of digits in the engine's time stamps varies, so
-/// columns would not be aligned.
+/// Formats a time stamp with exactly three decimals. The number of digits in the engine's time
+/// stamps varies, so columns would not be aligned.
 fn whole(stamp: &str) -> String {
     let (seconds, fraction) = stamp.trim_end_matches('Z').split_once('.').unwrap_or((stamp, ""));
     let fraction: String = fraction.chars().take(3).collect();

@@ -1,5 +1,5 @@
 //! `cluster loss`, `delay` and `rate`: degrades a node's network, measures the result, and undoes
-//! the change if the result is not what was asked for.
+//! the change if the result does not match the request.
 //!
 //! As with cuts, the change is recorded first, and applied again whenever the node starts.
 
@@ -22,12 +22,12 @@ use crate::ui::Ui;
 /// Maximum number of nodes that are probed.
 const TRIED: usize = 3;
 
-/// Degrades the networks of nodes in one way. `to` limits the fault to their traffic with these
-/// nodes.
+/// Applies one kind of network fault to nodes. `to` limits the fault to traffic with the nodes that
+/// it lists.
 ///
 /// # Errors
 /// The cluster or a node does not exist. The fault is undone if this kernel does not support it or
-/// if it has another effect.
+/// if its measured effect differs from the request.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -88,13 +88,13 @@ pub(crate) async fn worsen(
 }
 
 impl Scene<'_> {
-    /// The recorded faults: those in force, and those that have expired.
+    /// Returns the recorded faults in two lists: active and expired.
     pub(crate) fn wears(&self) -> (Vec<Wear>, Vec<Wear>) {
         network_faults::recorded(&self.ours).into_iter().partition(|wear| wear.holds(self.now))
     }
 
-    /// Records a fault, makes it and measures it. After an error or an interrupt, the caller has to
-    /// undo it.
+    /// Records a fault, applies it and measures it. After an error or an interrupt, the caller has
+    /// to undo it.
     async fn wear(&self, new: &Wear, tools: &str, stop: &Stop) -> anyhow::Result<Option<Shown>> {
         let (held, over) = self.wears();
         let (old, mut all): (Vec<Wear>, Vec<Wear>) =
@@ -179,7 +179,7 @@ impl Scene<'_> {
         }
         let script = network_faults::script(node, all, &self.place);
         let (code, lines) = self.engine.help(&helper(script, "")).await?;
-        // The first line is the error. In the following lines, `nft` marks its place.
+        // Report only the first line. The other lines of `nft` just mark the position of the error.
         anyhow::ensure!(code == 0, "{}", lines.first().map_or("no reason", String::as_str));
         let late = network_faults::late(node, all)
             .filter(|_| lines.iter().any(|l| l == network_faults::BY_SHIM));

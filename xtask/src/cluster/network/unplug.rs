@@ -48,7 +48,8 @@ pub(crate) async fn startable(
 }
 
 impl Scene<'_> {
-    /// Disconnects the nodes on the first sides, and checks that they can reach no other node.
+    /// Disconnects the nodes on the first side of each cut, and checks that they can reach no other
+    /// node.
     pub(crate) async fn unplug(
         &self,
         pairs: &[(u8, u8)],
@@ -146,7 +147,7 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// The cuts that unplug a node and are in force.
+    /// The active cuts that unplug a node.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {

@@ -102,9 +102,9 @@ pub(crate) async fn remove(engine: &Engine, listed: &Listed) -> anyhow::Result<R
     whole(&left).map(|_| removed)
 }
 
-/// Removes all listed objects: first the markers, then containers, networks and volumes. Without
-/// its marker, `gc` finds a cluster whose removal was interrupted. If an object cannot be removed,
-/// it is added to `left` with the reason, and the removal continues.
+/// Removes all listed objects: first the markers, then containers, networks and volumes. If the
+/// removal is interrupted, `gc` recognises the leftovers by the missing marker. If an object cannot
+/// be removed, it is added to `left` with the reason, and the removal continues.
 async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Removed {
     let (markers, volumes): (Vec<_>, Vec<_>) =
         listed.volumes.iter().partition(|v| labels::get(&v.labels, labels::ROLE) == "marker");

@@ -1,4 +1,4 @@
-//! `cluster up --example`: copies the first files of an example into its nodes.
+//! `cluster up --example`: copies the initial files of an example into its nodes.
 
 use crate::cluster::find;
 use crate::cluster::inside::copy;
@@ -7,7 +7,7 @@ use crate::engine::Engine;
 use crate::paths::{self, Exit};
 use crate::ui::Ui;
 
-/// Copies the first files of an example into its nodes. Overwrites existing files.
+/// Copies the initial files of an example into its nodes. Overwrites existing files.
 ///
 /// # Errors
 /// A file cannot be read or copied.

@@ -1,7 +1,7 @@
 //! `cluster node add` and `node rm`: adds and removes nodes while the cluster runs.
 //!
-//! A new node joins as a spare and becomes a voter when one is missing. A removed node leaves the
-//! cluster first, so that the others do not have to wait until they consider it dead.
+//! A new node joins as a spare and becomes a voter when the cluster lacks a voter. A removed node
+//! leaves the cluster first, so that the others do not have to wait until they consider it dead.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -148,12 +148,12 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The desired size that makes as many more nodes vote as are added. `None` if there are enough
-/// free places for voters.
+/// Computes the desired size at which the cluster gains `added` voters. `None` if the current
+/// desired size is already large enough.
 ///
 /// # Errors
-/// No agent reports the desired size, or the new size would be even. Agents do not fill an even
-/// size.
+/// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster
+/// to an even number of voters.
 fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     let Some(now) = view.desired() else {
         let text = "no agent reports the desired number of voters, so it cannot be raised. Leave \

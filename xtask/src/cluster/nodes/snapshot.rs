@@ -119,8 +119,8 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // `up` has finished the first node as a complete cluster and does not remove it any more. Until
-    // all nodes exist, this function has to remove it after an error or an interrupt.
+    // `up` treats the first node as a complete cluster, so it will not remove that node. This
+    // function must therefore clean up after an error or an interrupt, until all nodes exist.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {

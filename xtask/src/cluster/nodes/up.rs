@@ -74,7 +74,7 @@ struct Run<'a> {
     token: OnceCell<String>,
 }
 
-/// Creates what the wanted cluster lacks. The caller holds its lock.
+/// Creates the missing parts of the wanted cluster. The caller holds the cluster's lock.
 ///
 /// # Errors
 /// A conflict, an engine error, agents that are not ready in time, or an interrupt. The objects
@@ -143,7 +143,7 @@ async fn make(
             Ok(made)
         }
         Err(failure) if manner.keep_on_failure => {
-            // Without the marker, the next `gc` would remove the cluster as a leftover.
+            // Create the marker, or the next `gc` would remove the cluster as a leftover.
             run.marker().await?;
             Err(failure)
         }
@@ -218,8 +218,8 @@ impl<'a> Run<'a> {
         Ok(Made { nodes: count, view })
     }
 
-    /// Creates or starts nodes. If one fails, the others still run to their end, so that all
-    /// created objects are known.
+    /// Creates or starts nodes. If one fails, this still waits for the others, so that all created
+    /// objects are known.
     async fn nodes(
         &self,
         wave: &[&Step],

@@ -1,6 +1,6 @@
 //! Chooses the subnet and the published ports of a cluster.
 //!
-//! Unless the user sets them, the search starts at a place that depends on the cluster's name. A
+//! By default, the cluster's name determines where the search for a free subnet and ports starts. A
 //! cluster therefore gets the same addresses again, and two clusters rarely collide. Addresses are
 //! fixed because etcd members know each other by them.
 
@@ -18,7 +18,7 @@ const PLACES: u16 = 256;
 pub(crate) struct Place {
     /// First three numbers of the subnet, which has 256 addresses.
     pub(crate) subnet: [u8; 3],
-    /// Published port of node n is this plus n.
+    /// The base port. Node n is published on this port plus n.
     pub(crate) ports: u16,
 }
 
@@ -52,7 +52,7 @@ impl Place {
 pub(crate) struct Site {
     /// The subnet, or `None` for the first free one.
     pub(crate) subnet: Option<[u8; 3]>,
-    /// The published port of node n is this plus n. `None` for the first free block.
+    /// The base port: node n is published on this port plus n. `None` selects the first free block.
     pub(crate) ports: Option<u16>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn subnet_of(cidr: &str) -> Option<[u8; 3]> {
     numbers.try_into().ok()
 }
 
-/// Reads the value of `--subnet`. `None` for `auto`.
+/// Reads the value of `--subnet`.
 ///
 /// # Errors
 /// The text is not a private subnet of 256 addresses.
@@ -90,7 +90,7 @@ pub(crate) fn subnets(cluster: &str, listed: &[String], local: bool) -> Vec<[u8;
     let first = u16::from(names::hash(cluster));
     let [a, b] = if local { [127, 0] } else { [10, 91] };
     let all = (0..PLACES).map(|step| [a, b, ((first + step) % PLACES) as u8]);
-    // All programs of the machine use addresses in 127.0.0.
+    // Skip 127.0.0.0/24, because other programs on this machine use it.
     let all = all.filter(|n| *n != [127, 0, 0]);
     all.filter(|n| !listed.iter().any(|cidr| subnet_of(cidr) == Some(*n))).collect()
 }

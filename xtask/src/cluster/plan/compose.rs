@@ -1,4 +1,5 @@
-//! Writes the same clusters as Compose files, for people who have Compose but not Rust.
+//! Writes Compose files that start the same clusters as `cluster up`, for people who have Compose
+//! but not Rust.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,8 +26,8 @@ struct Preset {
     name: &'static str,
     nodes: u8,
     voters: u8,
-    /// Whether nodes may change their own network. With Compose, our toolkit cannot do it from
-    /// outside.
+    /// Whether nodes may change their own network. Network faults need this, because the toolkit
+    /// does not manage Compose clusters.
     faults: bool,
     /// Its addresses and ports. They differ from those that `up` tries first.
     place: Place,
@@ -160,7 +161,7 @@ fn wanted(nodes: u8, voters: u8) -> Wanted {
         nodes,
         voters,
         lease: Lease::Keep,
-        // Compose cannot give join tokens to the nodes.
+        // Run without TLS, because Compose cannot give join tokens to the nodes.
         agent: Agent::Insecure,
         internal: false,
         persist: false,
@@ -221,9 +222,11 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
             "driver": "bridge", "ipam": {"config": [{"subnet": place.cidr()}]},
         }}),
     };
-    // Old versions of docker-compose do not accept an address without quotes in a list.
+    // Quote all strings, because old versions of docker-compose reject an unquoted address in a
+    // list.
     let options = ser_options! { quote_all: true, anchor_generator: Some(|_| "node".to_owned()) };
-    // The library quotes the key `<<` like any text. It merges two maps only without quotes.
+    // The library also quotes the merge key `<<`. Remove those quotes, because YAML merges maps
+    // only if the key is unquoted.
     let text = serde_yaml::to_string_with_options(&file, options)?;
     let text = text.replace("\"<<\": ", "<<: ").replace("'<<': ", "<<: ");
     let digest = hex(&Sha256::digest(text.as_bytes())[..6]);
@@ -245,11 +248,12 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     ))
 }
 
-/// Creates the command names of busybox that our image has too.
+/// The Dockerfile line that creates the links for busybox's commands, as in our own image.
 const LINKS: &str = "RUN busybox --install -s /bin";
 
-/// Checks the Dockerfile, which is for people with a registry, without building it: its sources
-/// exist, its labels match the image, and it creates the command names of busybox.
+/// Checks the Dockerfile without building it: its sources must exist, its labels must match our
+/// image, and it must create the busybox links. The Dockerfile is for people who have access to a
+/// registry.
 fn lint(path: &PathBuf) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(path)
         .map_err(|e| Exit::error(Exit::FAILED, format!("{}: {e}", shown(path))))?;

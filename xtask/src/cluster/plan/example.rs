@@ -1,4 +1,4 @@
-//! The cluster that a folder of `examples/` needs, with its first files.
+//! The cluster that a folder of `examples/` needs, with its initial files.
 
 use super::objects::Agent;
 
@@ -16,7 +16,7 @@ pub(crate) struct Example {
     pub(crate) voters: u8,
     /// The agents that already run when the reader starts.
     pub(crate) agent: Agent,
-    /// The first files in its nodes.
+    /// The initial files in its nodes.
     pub(crate) files: Vec<Placed>,
 }
 
@@ -39,7 +39,7 @@ impl Placed {
 }
 
 impl Example {
-    /// Describes the steps to prepare the example, as texts after "would".
+    /// Describes the steps to prepare the example. The caller prints "would" before each step.
     pub(crate) fn steps(&self) -> Vec<String> {
         self.files.iter().map(|file| format!("copy {}", file.line())).collect()
     }

@@ -18,43 +18,44 @@ pub(crate) use crate::image::IMAGE_KEY;
 pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// `keep` or `book`.
 pub(crate) const LEASE: &str = "dev.quorate.lease";
-/// When the object was created, in seconds of Unix time. The times that engines list for networks
-/// and volumes are not usable.
+/// When the object was created, in seconds of Unix time. This label is needed because the times
+/// that engines list for networks and volumes are not usable.
 pub(crate) const MADE: &str = "dev.quorate.made";
-/// First published port of the cluster, on the network.
+/// Network label: the first published port of the cluster.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
-/// How many nodes the cluster has, on the network and the marker.
+/// Network and marker label: the number of nodes in the cluster.
 pub(crate) const NODES: &str = "dev.quorate.nodes";
 
-/// The subnet of the other nodes when a node's state was made, on the volume that holds the state.
+/// Label of a state volume: the cluster's subnet at the time when the volume was created.
 pub(crate) const SUBNET: &str = "dev.quorate.subnet";
-/// `yes` on the network of a cluster that keeps the state of its nodes.
+/// Network label: `yes` if the cluster keeps the state of its nodes.
 pub(crate) const PERSIST: &str = "dev.quorate.persist";
-/// The number of voters that the cluster was created with, on the network.
+/// Network label: the number of voters that the cluster was created with.
 pub(crate) const VOTERS: &str = "dev.quorate.voters";
-/// Memory of each node in bytes, on the network.
+/// Network label: the memory of each node in bytes.
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
-/// Processor time of each node in billionths of a processor, on the network.
+/// Network label: the processor time of each node, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// The node that [`NODE`] cannot reach, on a cut's volume.
+/// Label of a cut's volume: the node that [`NODE`] cannot reach.
 pub(crate) const PEER: &str = "dev.quorate.peer";
-/// `drop`, `reject` or `unplug`, on a cut's volume.
+/// Label of a cut's volume: `drop`, `reject` or `unplug`.
 pub(crate) const MODE: &str = "dev.quorate.mode";
-/// The strength of a network fault, on its volume: numbers separated by spaces.
+/// Label of a network fault's volume: the strength of the fault, as numbers separated by spaces.
 pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
-/// The node whose timed cuts a helper ends. Empty on other helpers.
+/// Label of a helper that ends timed cuts: the node that has those cuts. Empty on other helpers.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
 /// `running`, `insecure`, `empty` or `manual`: whether the node's container runs an agent, and
-/// whether with TLS and a graph file.
+/// whether that agent uses TLS and a graph file.
 pub(crate) const AGENT: &str = "dev.quorate.agent";
 
 /// The current value of [`SCHEMA`].
 pub(crate) const SCHEMA_NOW: &str = "1";
 
-/// The owner of a cluster, which decides whether it can be removed without asking.
+/// The kind of owner that a cluster has. It determines whether the cluster can be removed without
+/// asking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lease {
     /// A user's cluster. Only `cluster down` removes it.
@@ -74,15 +75,15 @@ impl Lease {
     }
 }
 
-/// A process. The fields distinguish it from every other process that this machine has run or will
-/// run.
+/// The process that created an object. The fields distinguish it from every other process that this
+/// machine has run or will run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Owner {
     /// Boot id and pid namespace, because a pid is only unique within them.
     pub(crate) place: String,
     /// Its pid in that namespace.
     pub(crate) pid: u32,
-    /// When it started, in clock ticks since boot, because a pid can be reused.
+    /// The start time in clock ticks since boot. It distinguishes processes that had the same pid.
     pub(crate) started: u64,
 }
 

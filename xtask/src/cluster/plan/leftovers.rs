@@ -12,17 +12,17 @@ pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 /// The state of an owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owned {
-    /// It runs.
+    /// The owning process is running.
     Alive,
-    /// It has ended.
+    /// The owning process has ended.
     Dead,
     /// The owner belongs to another boot or another process namespace, so its state is unknown
     /// here.
     Elsewhere,
 }
 
-/// The names of clusters that are left over. A cluster is removed as a whole. The newest of its
-/// objects decides.
+/// The names of clusters that are left over. A cluster is removed as a whole. Its newest object
+/// determines whether it is a leftover.
 pub(crate) fn leftovers(
     listed: &Listed,
     now: u64,
@@ -77,7 +77,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// A cluster that is a network and, when finished, a marker.
+    /// A cluster that consists of a network, plus a marker if `finished` is set.
     fn listed(lease: Lease, finished: bool, made: u64) -> Listed {
         let wanted = Wanted { lease, ..wanted(1) };
         let labels = wanted.network(&PLACE, &owner(), made).labels;

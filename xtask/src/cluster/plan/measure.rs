@@ -43,8 +43,8 @@ impl Measure {
         self.form().1.contains(&value).then_some(value)
     }
 
-    /// Removes the strength from the arguments that name nodes, unless its flag has set it. Names
-    /// of nodes never start with a digit.
+    /// Separates the strength from the node names in the arguments, unless a flag has set the
+    /// strength. This is unambiguous, because node names never start with a digit.
     ///
     /// # Errors
     /// There is no strength, more than one, or one outside the permitted range; or no node is

@@ -100,11 +100,11 @@ impl Listed {
     pub(crate) fn voters(&self) -> usize {
         let said = self.networks.first().and_then(|n| n.labels.get(labels::VOTERS)?.parse().ok());
         let marked = |c: &&Container| labels::get(&c.labels, labels::ROLE) == "voter";
-        // Networks of older versions do not have this label.
+        // Fall back to counting containers, because networks of older versions lack this label.
         said.unwrap_or_else(|| self.containers.iter().filter(marked).count())
     }
 
-    /// Whether the cluster was finished. The listing must come from [`Listed::of`].
+    /// Whether `up` finished creating the cluster. The listing must come from [`Listed::of`].
     pub(crate) fn finished(&self) -> bool {
         self.volumes.iter().any(|v| labels::get(&v.labels, labels::ROLE) == "marker")
     }
@@ -138,7 +138,7 @@ impl Step {
 /// Why `up` stops before it changes anything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Conflict {
-    /// An object has a name that we need but does not belong to us. Holds the whole sentence.
+    /// An object has a name that we need but does not belong to us. Holds the error message.
     Foreign(String),
     /// The existing cluster has other settings. Holds the differences, one per line.
     Differs(Vec<String>),
@@ -193,7 +193,7 @@ pub(crate) fn plan(wanted: &Wanted, listed: &Listed) -> Result<Vec<Step>, Confli
     Ok(steps)
 }
 
-/// Describes a step, as a text after "would".
+/// Describes a step. The caller prints "would" before this text.
 pub(crate) fn describe(step: &Step, wanted: &Wanted) -> String {
     let container = |number: &u8| names::container(&wanted.cluster, &names::node(*number));
     match step {

@@ -47,7 +47,7 @@ pub(crate) fn network(cluster: &str) -> String {
     format!("quorate-{cluster}")
 }
 
-/// Name of the volume that marks a finished cluster.
+/// Name of the volume that marks a cluster as completely created.
 pub(crate) fn marker(cluster: &str) -> String {
     format!("quorate-{cluster}-made")
 }

@@ -1,9 +1,9 @@
 //! Degraded networks without a cut: packet loss, delay and a low rate. Creates the labels and
 //! commands for them, and reads the results of probes.
 //!
-//! Loss uses a separate packet filter table in the node's network. Delay and rate are queues of its
-//! interface, which is found by its subnet. If no queue can delay the packets, or only packets from
-//! some nodes are to be delayed, the filter passes them to `netshim`.
+//! Loss uses a separate packet filter table in the node's network. Delay and rate use `tc` queues
+//! on the node's interface, which is found by its subnet. If no queue can delay the packets, or
+//! only packets from some nodes are to be delayed, the filter passes them to `netshim`.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use super::labels::get;
 use super::{Listed, labels, names};
 use crate::engine::{Labels, Volume};
 
-/// Full paths, because the shell of the helpers would use its own `tc` otherwise.
+/// The tools are called by full path, because the helper's shell would otherwise use its built-in
+/// `tc`.
 const NFT: &str = "/usr/sbin/nft";
 const TC: &str = "/usr/sbin/tc";
 const SHIM: &str = "/usr/sbin/netshim";
@@ -37,7 +38,7 @@ const LOSS_PROBES: u32 = 200;
 const DELAY_PROBES: u32 = 11;
 /// Approximate time of a probe for a rate, in milliseconds.
 const RATE_PROBE_MS: u32 = 300;
-/// Bytes of headers in each packet of a probe, and the remaining bytes of the packet.
+/// Sizes of the headers and of the payload in each packet of a probe, in bytes.
 const PACKET: (u32, u32) = (34, 1480);
 
 /// The kind of fault.
@@ -54,11 +55,11 @@ pub(crate) enum Kind {
 /// A fault of one node's network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Wear {
-    /// Its number.
+    /// The node's number.
     pub(crate) node: u8,
     /// The fault.
     pub(crate) kind: Kind,
-    /// The other nodes that it concerns. Empty for all nodes.
+    /// The other nodes that the fault affects. Empty for all nodes.
     pub(crate) peers: Vec<u8>,
     /// When it began, in seconds of Unix time.
     pub(crate) since: u64,
@@ -81,7 +82,7 @@ impl Kind {
         match self {
             Kind::Loss(percent) => format!("loses {percent} %"),
             Kind::Delay(ms, 0) => format!("late by {ms} ms"),
-            Kind::Delay(ms, jitter) => format!("late by {ms} ms, more or less {jitter} ms"),
+            Kind::Delay(ms, jitter) => format!("late by {ms} ms, plus or minus {jitter} ms"),
             Kind::Rate(kbit) => format!("sends {kbit} kbit/s at most"),
         }
     }
@@ -192,7 +193,7 @@ pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
         ),
         format!("{NFT} delete table inet quorate 2>/dev/null"),
         format!("{TC} qdisc del dev $d root 2>/dev/null"),
-        // The place of the next queue, and its number.
+        // `q` is the attachment point of the next queue, and `n` is its handle.
         "q='root handle 1:' n=1".to_owned(),
     ];
     if late(node, all).is_none() {
@@ -260,8 +261,8 @@ pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
     ))
 }
 
-/// The filter's table that drops this percentage of the packets from other nodes when they arrive.
-/// Packets from other senders are not affected.
+/// The command for a filter table that drops this percentage of the packets arriving from other
+/// nodes. Packets from outside the cluster are not affected.
 fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     // The filter rejects a probability of 100 %, so leave it out.
     let chance = match percent {
@@ -305,8 +306,8 @@ pub(crate) fn probe(kind: Kind, address: &str) -> String {
     }
 }
 
-/// Size of a probe for a rate: the bytes that are sent immediately, and those that take the
-/// intended time. A packet cannot be larger than 65507 bytes.
+/// Size of a rate probe in bytes: [`BURST`], plus enough data to take [`RATE_PROBE_MS`] at this
+/// rate. The size is capped, because a packet cannot exceed 65507 bytes.
 fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }
@@ -347,7 +348,8 @@ impl Shown {
         }
     }
 
-    /// The measured rate: the bytes that were not sent immediately, divided by their time.
+    /// Computes the measured rate in kbit/s from the probe's size and round-trip time. The first
+    /// [`BURST`] bytes do not count, because the queue sends them without delay.
     fn kbit(self, kind: Kind) -> f64 {
         let Kind::Rate(kbit) = kind else { return 0.0 };
         let size = size(kbit) + 8;
@@ -362,8 +364,8 @@ impl Shown {
             Kind::Loss(percent) => {
                 let (sent, share) = (f64::from(self.sent), f64::from(percent) / 100.0);
                 let lost = f64::from(self.sent - self.back);
-                // Tolerate four standard deviations and two packets, because a small percentage is
-                // only a few packets.
+                // Tolerate four standard deviations plus two packets. The extra packets matter at
+                // low percentages, where only a few packets are lost.
                 let spread = 4.0 * (sent * share * (1.0 - share)).sqrt() + 2.0;
                 (lost - sent * share).abs() <= spread && (lost > 0.0 || percent == 0)
             }
@@ -456,7 +458,7 @@ mod tests {
         }
         let text = hold(&wear(1, Kind::Delay(5, 0), None), &PLACE, 10).unwrap();
         assert!(text.contains("late 5 0 0 ||") && !text.contains("10.91.12.11,"), "{text}");
-        // An expired time must not be treated as no end.
+        // An expired fault gets 1 second, because 0 would mean that it never ends.
         assert!(hold(&delay, &PLACE, 40).unwrap().contains("late 50 10 1 ||"));
         let rate = with(Kind::Rate(64));
         assert_eq!(hold(&rate, &PLACE, 10), None);

@@ -19,7 +19,7 @@ pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) enum Agent {
     /// `quorate run` is the main process of the container and uses TLS.
     Running,
-    /// The same without TLS.
+    /// Like `Running`, but without TLS.
     Insecure,
     /// `quorate run ... empty` with TLS. It has no graph file and follows deploys.
     Empty,

@@ -1,4 +1,4 @@
-//! Tables for the plans of `cluster up`.
+//! Table-driven tests for the plans of `cluster up`.
 
 use super::objects::tests::{PLACE, owner, wanted};
 use super::*;

@@ -54,7 +54,8 @@ async fn fill(engine: &Engine, node: &mut Node) {
 /// the main process.
 async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
     let killed = match engine.is_local() {
-        // Local nodes have no memory limit, and the file would describe the whole machine.
+        // Skip the check: local nodes have no memory limit, and the cgroup file would describe the
+        // whole machine.
         true => "",
         false => KILLED,
     };

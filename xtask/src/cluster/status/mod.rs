@@ -73,9 +73,9 @@ pub(crate) struct View {
     pub(crate) voters: usize,
     /// Address and published port of each node.
     pub(crate) addresses: Vec<(String, String)>,
-    /// The cuts that are in force.
+    /// The active cuts.
     pub(crate) cuts: BTreeSet<Cut>,
-    /// The other network faults that are in force.
+    /// The other active network faults.
     pub(crate) wears: Vec<Wear>,
 }
 
@@ -137,8 +137,9 @@ impl View {
     }
 
     /// The number of voters that the cluster will reach. Agents keep it odd, because an even number
-    /// does not improve the failure tolerance. The extra member stays a learner. If it is a voter
-    /// already, it stays one when other members leave.
+    /// does not improve the failure tolerance. With an even size, one member therefore stays a
+    /// learner. However, agents do not demote a voter if the number becomes even because members
+    /// have left.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -199,7 +200,7 @@ impl View {
         blamed.into_iter().chain(founder).collect()
     }
 
-    /// Describes what is missing until the cluster is healthy. `None` if it is healthy.
+    /// Describes why the cluster is not healthy yet. `None` if it is healthy.
     pub(crate) fn missing(&self) -> Option<String> {
         if self.healthy() {
             return None;
@@ -213,7 +214,7 @@ impl View {
         Some(what.join(", "))
     }
 
-    /// Describes what is missing until the goal is reached.
+    /// Describes why the goal has not been reached yet.
     pub(crate) fn lacks(&self, goal: &Goal) -> Option<String> {
         match goal {
             Goal::All => self.missing(),

@@ -17,7 +17,7 @@ use crate::paths::Exit;
 
 /// Pause between two updates. Each update queries every node once.
 const PAUSE: Duration = Duration::from_millis(800);
-/// Maximum number of waiting keys. People type more slowly.
+/// Maximum number of buffered key presses. Nobody types fast enough to fill the buffer.
 const KEYS: usize = 16;
 
 /// The terminal in full-screen mode. Dropping this restores it.

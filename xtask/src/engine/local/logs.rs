@@ -32,7 +32,8 @@ impl Local {
             let text = [old, fs::read(log).unwrap_or_default()].concat();
             return Box::pin(stream::iter(split(&text).into_iter().filter(wanted).map(Ok)));
         }
-        // `tail` is notified when the file grows, and can follow it when it is renamed.
+        // Use `tail`, because it is notified when the file grows and can follow the file across
+        // renames.
         let mut command = Command::new("tail");
         command.args(["-n", "+1", "-F"]).arg(log).stdout(Stdio::piped()).stderr(Stdio::null());
         if let Some((pid, _)) = node.supervisor() {

@@ -37,10 +37,10 @@ const ROOT: &str = "QUORATE_LOCAL";
 const ETCD_PORT: u16 = 2379;
 /// Maximum length of a socket's path, without the final zero byte. The kernel sets this limit.
 const LONGEST_SOCKET: usize = 107;
-/// Folders that commands name by these paths, wherever the node's folder is.
+/// Paths in commands that are redirected into the node's folder.
 const MAPPED: [&str; 2] = [project::STATE, project::CONFIGURATION];
 
-/// The folder that replaces an engine.
+/// The local engine, which keeps all its objects in one folder.
 #[derive(Clone, Debug)]
 pub(crate) struct Local {
     root: PathBuf,
@@ -290,7 +290,7 @@ impl Local {
         Ok(images)
     }
 
-    /// When a set of programs was stored. The order of such texts is the order of time.
+    /// When a set of programs was stored. These strings sort chronologically.
     pub(crate) fn image_tagged(&self, id: &str) -> Answer<String> {
         let stored = read::<Stored>(&self.root.join("images").join(id).join("image.json"))?;
         Ok(format!("{:020}", stored.map_or(0, |stored| stored.made)))
@@ -335,7 +335,7 @@ impl Node {
         self.folder.join("node.json")
     }
 
-    /// The folder that replaces its disk.
+    /// The folder that serves as the node's disk.
     fn disk(&self) -> PathBuf {
         self.folder.join("fs")
     }
@@ -358,8 +358,8 @@ impl Node {
         let mut word =
             word.replace(project::AGENT_PATH, &programs.join(project::AGENT).to_string_lossy());
         for name in MAPPED {
-            // A path that was mapped before contains the name again after the node's folder, so
-            // undo that first.
+            // Undo any earlier mapping first, so that no path gets the node's folder as a prefix
+            // twice.
             let here = self.disk().join(name.trim_start_matches('/'));
             let here = here.to_string_lossy();
             word = word.replace(&*here, name).replace(name, &here);
@@ -367,8 +367,8 @@ impl Node {
         word
     }
 
-    /// The environment variables of all its processes. They include the mark that identifies its
-    /// processes.
+    /// The environment of the node's processes. It includes the variable that marks them as
+    /// belonging to this node.
     fn environment(&self, made: &Made) -> Vec<(String, String)> {
         let programs = self.programs(made);
         let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/bin:/bin".to_owned());

@@ -20,7 +20,7 @@ pub(super) struct Seen {
     pub(super) state: char,
     /// Its parent.
     pub(super) parent: u32,
-    /// When it started, in ticks since boot, because a pid can be reused.
+    /// The start time in clock ticks since boot. It distinguishes processes that had the same pid.
     pub(super) started: u64,
 }
 

@@ -16,12 +16,11 @@ use tokio::sync::mpsc;
 
 use super::{Local, Node, process};
 
-/// The hidden command of `cargo xtask` that runs it.
+/// The hidden command of `cargo xtask` that runs the supervisor.
 pub(crate) const VERB: &str = "run-node";
 /// Maximum number of waiting log lines. If the disk is slow, the node is slowed down.
 const IN_FLIGHT: usize = 256;
-/// If a log grows beyond this size, it is renamed to the old log. One old log is kept, as for
-/// containers.
+/// If a log grows beyond this size, it is rotated. One old log is kept, as for containers.
 const LOG_LIMIT: u64 = 5 << 20;
 /// Time limit for the last lines after the process has ended. It is needed because a remaining
 /// child process can keep the pipe open for ever.

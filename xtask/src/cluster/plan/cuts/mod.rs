@@ -1,7 +1,7 @@
 //! Converts cuts between nodes to labels and routes, and back.
 //!
-//! A cut is a route on the sender's side that leads the peer's address to the sender itself, so
-//! that packets get no answer, as on a dead line. A blackhole route would fail at once, which no
+//! A cut is a route on the sending node that directs packets for the peer to the loopback device.
+//! The packets get no answer, as on a dead line. A blackhole route would fail at once, which no
 //! real network does. A packet filter would share its tables with the rules of the engine.
 
 use std::collections::BTreeSet;
@@ -44,7 +44,7 @@ impl Mode {
     }
 }
 
-/// A node that cannot send to another one. For an unplugged node, both numbers are its own.
+/// A node that cannot send to another one. For an unplugged node, `node` and `peer` are equal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cut {
     /// Number of the node that sends.
@@ -89,7 +89,7 @@ impl Cut {
         labels
     }
 
-    /// Describes the cut, as a text after the name of its node.
+    /// Describes the cut. The caller prints the node's name before this text.
     pub(crate) fn phrase(&self) -> String {
         let peer = names::node(self.peer);
         match self.mode {
@@ -131,7 +131,7 @@ impl Cut {
     }
 }
 
-/// The labels that an object takes over from the cluster's network, such as its owner.
+/// The labels that an object inherits from the cluster's network, such as its owner.
 pub(crate) fn inherited(network: &Labels) -> Labels {
     [labels::SCHEMA, labels::CLUSTER, labels::OWNER, labels::LEASE, labels::MADE]
         .map(|name| (name.to_owned(), get(network, name).to_owned()))
@@ -240,7 +240,7 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
         lines.push(match cut.mode {
             Mode::Drop => format!("ip route replace {address}/32 dev lo"),
             Mode::Reject => format!("ip route replace unreachable {address}/32"),
-            // The engine unplugs nodes.
+            // No route is needed, because the engine disconnects the node.
             Mode::Unplug => continue,
         });
     }
@@ -306,7 +306,7 @@ pub(crate) fn probe(peers: &[u8], port: u16, place: &Place) -> String {
     format!("{} wait", all.join(" "))
 }
 
-/// The peers that a probe has reached despite a cut. A refused connection also reached its peer.
+/// The peers that a probe has reached despite a cut. A refused connection counts as reached.
 pub(crate) fn reached(lines: &[String]) -> Vec<String> {
     const UNREACHED: [&str; 3] = ["timed out", "No route to host", "unreachable"];
     let open = |line: &&String| !UNREACHED.iter().any(|sign| line.contains(sign));

@@ -1,4 +1,4 @@
-//! Tables for cuts: pairs, labels, scripts, probes and messages.
+//! Table-driven tests for cuts: pairs, labels, scripts, probes and messages.
 
 use super::*;
 use crate::cluster::plan::objects::tests::PLACE;
