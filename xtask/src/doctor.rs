@@ -66,10 +66,11 @@ fn local() -> Finding {
 const DELAY: &str = "delay";
 const QUEUE: &str = "queue";
 
-/// Each network fault, a command that tests it on a loopback device, and the tool for it.
+/// For each network fault: its name, a command that tests it on a loopback device, and the
+/// mechanism that it uses.
 const TRIALS: [(&str, &str, &str); 5] = [
     (DELAY, "/usr/sbin/tc qdisc add dev lo root netem delay 1ms", "by netem"),
-    // For one second, the shortest time that `netshim` supports.
+    // Run for one second, the shortest time that `netshim` supports.
     (
         QUEUE,
         "/usr/sbin/nft 'table ip q { chain c { }; }' && /usr/sbin/netshim q c 1 0 1",
@@ -88,11 +89,11 @@ const TRIALS: [(&str, &str, &str); 5] = [
     ("partition", "ip link set lo up && ip route add 192.0.2.1/32 dev lo", "by routes"),
 ];
 
-/// The result of a container with an init program. `None` if none could be tested.
+/// Whether a test container with an init program ran. `None` if the test was not possible.
 type Trial = Option<Result<(), String>>;
 
-/// Whether containers have an init program. Podman does not report this, so a container with one is
-/// started.
+/// Whether containers have an init program. Podman does not report this, so the result of a test
+/// container is used.
 fn init(named: &str, trial: &Trial) -> Finding {
     let (fine, needed, text) = match (named, trial) {
         ("", Some(Ok(()))) => (true, true, "works; the engine does not report its name".to_owned()),

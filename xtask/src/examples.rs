@@ -32,7 +32,7 @@ enum Verb {
     },
 }
 
-/// Runs it.
+/// Runs the command.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Verb::Run { names, list, options } = args.verb;
     let library = Library::own();
@@ -82,7 +82,7 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     Ok(Example { page: path, nodes, voters, agent: chapter.header.agents.of_node(), files })
 }
 
-/// The value of an attribute of a fence that was found to be right.
+/// Reads an attribute from a code fence that has already been validated.
 fn attribute<'a>(fence: &'a str, name: &str) -> Option<&'a str> {
     let words = fence.split(['{', '}', ' ']);
     words.filter_map(|word| word.split_once('=')).find(|(key, _)| *key == name).map(|(_, v)| v)

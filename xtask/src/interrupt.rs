@@ -1,7 +1,7 @@
 //! Handles Ctrl-C and other stop signals: the first one asks a command to stop, the second ends it.
 //!
-//! A command with changes to undo handles the first signal itself after [`Stop::hold`]. Any other
-//! command is dropped.
+//! A command that has changes to undo calls [`Stop::hold`] and then handles the first signal
+//! itself. Any other command is cancelled by dropping its future.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -62,8 +62,8 @@ impl Stop {
     }
 }
 
-/// Waits for the end of the terminal (SIGHUP). If the parent process ignores this signal, as
-/// `nohup` does, this ignores it too.
+/// Waits for SIGHUP, which arrives when the terminal closes. The signal stays ignored if the parent
+/// process ignored it, as `nohup` does.
 pub(crate) struct Hangup(Option<Signal>);
 
 impl Hangup {

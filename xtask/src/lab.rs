@@ -76,9 +76,9 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// Builds the image if needed, creates the cluster and waits. It waits up to 30 s for the
-    /// quorum of running agents, or for the containers if the agents are started by hand. It first
-    /// removes a leftover cluster of the same name.
+    /// Builds the image if needed, creates the cluster and waits. It waits up to 30 s for a quorum.
+    /// If the agents are started by hand, it waits only for the containers. It first removes a
+    /// leftover cluster of the same name.
     ///
     /// # Errors
     /// The same errors as `cluster up`. All new objects are then removed. If a cluster of this name
@@ -101,8 +101,8 @@ impl Lab {
         }
     }
 
-    /// Prepares a lab whose cluster the caller's commands will create under this name. Builds the
-    /// image first. The cluster is removed like any other lab.
+    /// Prepares a lab without creating its cluster. The caller creates the cluster later under this
+    /// name. Builds the image first. The cluster is removed like any other lab.
     ///
     /// # Errors
     /// No engine answers, or there is no image.
@@ -135,7 +135,8 @@ impl Lab {
         }
     }
 
-    /// The cluster's name. Set `QUORATE_CLUSTER` to it for a `cargo xtask` command on this cluster.
+    /// The cluster's name. To run a `cargo xtask` command on this cluster, pass the name in
+    /// `QUORATE_CLUSTER`.
     pub(crate) fn name(&self) -> &str {
         &self.spec.name
     }
@@ -340,8 +341,8 @@ fn runtime() -> anyhow::Result<&'static Runtime> {
 /// Names of the labs that exist or are being created.
 static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Records a lab. If a signal is ending this process, this does not return, because a new lab would
-/// be left behind.
+/// Records a lab. If a signal is ending this process, the function blocks for ever, because a new
+/// lab would be left behind.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
     // Check this under the lock. The clean-up sets `ENDING` before it reads the names.
@@ -358,10 +359,10 @@ fn forget(name: &str) {
 
 /// Process ids of the toolkit's commands that are changing a lab.
 static ACTING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
-/// Time limit for such a command to undo its changes.
+/// Time limit for an interrupted command to undo its changes.
 const UNDO: Duration = Duration::from_secs(15);
-/// Time between two checks whether it has ended. Only the thread that started the command can wait
-/// for it.
+/// Time between two checks whether an interrupted command has ended. Polling is needed, because
+/// only the thread that started the command can wait for it.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Marks a command as changing a lab until this is dropped. After a signal, the command is
@@ -414,8 +415,8 @@ async fn interrupt_acting() {
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 
-/// Removes all labs on SIGINT, SIGTERM and SIGHUP before the process ends. Starts with the first
-/// lab.
+/// Removes all labs on SIGINT, SIGTERM and SIGHUP before the process ends. The handler is installed
+/// when the first lab is created.
 fn watch_signals() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-/// The exit code of a failed command. It applies if it is the root of the error.
+/// An error with an exit code. The process exits with this code if this error is the root cause.
 #[derive(Debug)]
 pub(crate) struct Exit {
     code: u8,
@@ -57,8 +57,8 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// Cargo without the variables that a parent cargo sets for this package. The build of ring depends
-/// on them, so they would make cargo rebuild ring and all packages that use it.
+/// Cargo without the variables that a parent cargo sets for this package. The build script of the
+/// `ring` crate reads them, so they would make cargo rebuild `ring` and all packages that use it.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     for (name, _) in std::env::vars_os() {
@@ -73,7 +73,7 @@ pub(crate) fn cargo() -> Command {
 }
 
 /// The path of the running program. If the program has been rebuilt since it started, Linux appends
-/// ` (deleted)` to the path, and this removes it.
+/// ` (deleted)` to the path, and this function removes that suffix.
 pub(crate) fn program() -> anyhow::Result<PathBuf> {
     let own = std::env::current_exe().context("cannot find the path of this program")?;
     let name = own.to_string_lossy();

@@ -16,7 +16,7 @@ pub(crate) const VERSION: &str = "quorate --version";
 pub(crate) const CONFIGURATION: &str = "/etc/quorate";
 /// The graph file that a node's agent applies.
 pub(crate) const GRAPH: &str = "/etc/quorate/site.yaml";
-/// Its content in a new node.
+/// The content of the graph file in a new node.
 pub(crate) const EMPTY_GRAPH: &str = "graph: site\n";
 /// Where a joining node finds its token.
 pub(crate) const TOKEN: &str = "/etc/quorate/token";
@@ -25,7 +25,8 @@ pub(crate) const STATE: &str = "/var/lib/quorate";
 /// The agent's socket in a node.
 pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 
-/// The image of nodes. The name is complete, since Podman looks for short names elsewhere.
+/// The image of nodes. The name is fully qualified, because Podman looks up short names in
+/// registries.
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The image of helpers that change a node's network.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
@@ -37,7 +38,7 @@ pub(crate) const CHAPTER_HEADER: &str = "<!-- quorate:";
 /// The redaction rules of a book that has none of its own.
 pub(crate) const REDACTIONS: &str = include_str!("../../book/redactions.toml");
 
-/// A path in a node, from its root directory.
+/// Makes a path in a node relative to the node's root directory.
 pub(crate) const fn from_root(path: &'static str) -> &'static str {
     path.split_at(1).1
 }

@@ -1,10 +1,10 @@
-//! Numbers that look random and follow from a seed.
+//! Reproducible pseudo-random numbers.
 
-/// A sequence of such numbers (splitmix64).
+/// A pseudo-random number generator (splitmix64).
 pub(crate) struct Dice(u64);
 
 impl Dice {
-    /// The sequence of a seed.
+    /// Creates a generator from a seed.
     pub(crate) fn new(seed: u64) -> Dice {
         Dice(seed)
     }
@@ -27,13 +27,13 @@ impl Dice {
         usize::try_from(self.below(length as u64)).unwrap_or_default()
     }
 
-    /// One of these.
+    /// Picks a random element.
     pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         let index = self.index(from.len());
         from.get(index)
     }
 
-    /// At least one of these, and not all, in their order.
+    /// Picks a random subset with at least one element, but not all elements. Keeps their order.
     pub(crate) fn some(&mut self, from: &[u8]) -> Vec<u8> {
         let count = 1 + self.below(from.len().saturating_sub(1) as u64);
         let mut left = from.to_vec();
@@ -48,7 +48,7 @@ impl Dice {
         some
     }
 
-    /// The numbers below `count` in any order.
+    /// The numbers below `count` in random order.
     pub(crate) fn order(&mut self, count: usize) -> Vec<usize> {
         let mut left: Vec<usize> = (0..count).collect();
         (0..count).map(|_| left.swap_remove(self.index(left.len()))).collect()

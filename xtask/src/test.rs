@@ -1,8 +1,8 @@
 //! `cargo xtask test` builds and runs all kinds of tests, and counts the results.
 //!
 //! Without a container engine, tests that need one are skipped with a note. On CI, that is a
-//! failure. Up to three failed tests run a second time, alone. The table names those that passed
-//! only then.
+//! failure. Up to three failed tests run a second time, alone. The table names the tests that
+//! passed only on the second attempt.
 
 mod kinds;
 mod outcome;
@@ -33,8 +33,8 @@ use crate::ui::Ui;
                                         one chapter of the book
   cargo xtask test                      all of them
 
-All tests run with the optimised agent, as users install it. With --filter they run with the one
-that cargo builds for developers, which needs no long build.")]
+A full run tests the optimised agent that users install. With --filter, the tests use the debug
+build of the agent, which compiles much faster.")]
 pub(crate) struct Args {
     /// Also run slow tests, which take some minutes more
     #[arg(long)]
@@ -58,8 +58,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ci = std::env::var_os("CI").is_some();
     let built = |kind: &&Kind| matches!(kind.runner, Runner::Programs { .. });
     println!("{}", plan(&chosen, args.filter.is_some()));
-    // Most of this build is spent linking in one thread. At the same time, the tests are built, and
-    // those that need no agent run.
+    // Build the optimised agent in the background, because most of its build is single-threaded
+    // linking. Meanwhile, build the tests and run those that need no agent.
     let mut agent = match (std::env::var_os("QUORATE_AGENT"), &args.filter) {
         (Some(path), _) => Agent::Given(path.into()),
         (None, Some(_)) => Agent::WithTests,
@@ -74,9 +74,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
     // Use a separate temporary directory. Agents of other tests wake up when a file changes in the
-    // same directory as theirs, and some tests count that.
+    // same directory as theirs, and some tests count these wake-ups.
     let temporary = || {
-        // A short name, since paths of sockets are bounded.
+        // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
         folder.context("cannot make a temporary directory")
     };
@@ -230,8 +230,8 @@ fn etcd_of_release(suite: &str) -> anyhow::Result<Result<PathBuf, String>> {
     Ok(runtime.block_on(image::etcd_of_release(suite)))
 }
 
-/// The row of a kind that was skipped. It is no failure of quorate if an old etcd cannot be
-/// downloaded.
+/// The row for tests that were skipped because an old etcd could not be downloaded. This does not
+/// count as a failure.
 fn without_etcd(kind: &Kind, why: &str) -> Row {
     let note = format!("not run, no etcd: {why}");
     println!("{note}");
@@ -276,8 +276,8 @@ fn run_kind(kind: &Kind, means: &TestEnvironment, output: &mut Output) -> anyhow
     Ok(rows)
 }
 
-/// Runs the tests, and forwards and counts their output. Returns the first exit status that is no
-/// success.
+/// Runs the tests, and forwards and counts their output. Returns the first exit status that reports
+/// a failure.
 fn watch(
     kind: &Kind,
     runner: &Runner,
@@ -424,9 +424,9 @@ impl Tally {
         }
     }
 
-    /// Returns the failed tests to run again, since a busy machine can cause failures. There are
-    /// none if too many tests failed, if one has no name, or if a property test failed, since its
-    /// next run would use other values.
+    /// Returns the failed tests to run again, since a busy machine can cause failures. The list is
+    /// empty if too many tests failed or a failed test has no name. It is also empty if a property
+    /// test failed, because a second run would use other values.
     fn tests_to_repeat(&self) -> Vec<String> {
         let named = self.all.failed == self.failed.len() && self.properties.failed == 0;
         if named && self.failed.len() <= MAX_REPEATED { self.failed.clone() } else { Vec::new() }

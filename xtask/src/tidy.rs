@@ -1,5 +1,5 @@
-//! `cargo xtask tidy`: checks of tracked files and packages that a compiler does not make. Each
-//! check is a function from text to findings.
+//! `cargo xtask tidy`: checks tracked files and packages for problems that the compiler does not
+//! find. Each check is a function from text to findings.
 
 mod documents;
 mod finding;
@@ -60,7 +60,7 @@ struct Text {
 /// Tracked files, and new ones that git does not ignore.
 fn tracked(root: &Path) -> anyhow::Result<Vec<String>> {
     let mut git = Command::new("git");
-    // On CI, the clone may belong to another user.
+    // Set `safe.directory`, because the clone may belong to another user on CI.
     git.arg("-c").arg(format!("safe.directory={}", root.display()));
     git.args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let output = git.current_dir(root).output();
@@ -72,7 +72,7 @@ fn tracked(root: &Path) -> anyhow::Result<Vec<String>> {
         );
     }
     let listed = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
-    // A deleted file stays listed until the deletion is staged.
+    // Skip deleted files, which git lists until the deletion is staged.
     Ok(listed.lines().filter(|path| root.join(path).exists()).map(Into::into).collect())
 }
 
@@ -96,7 +96,7 @@ fn check_texts(texts: &[Text], files: &[String]) -> Vec<Finding> {
     let here = [paths::root().display().to_string()];
     for Text { path, text } in texts {
         found.extend(words::check_machine_paths(path, text, &here));
-        // The changelog names files that are gone.
+        // Skip the changelog, because it mentions files that no longer exist.
         if path.ends_with(".md") && path != "CHANGELOG.md" {
             found.extend(documents::check_paths(path, text, &known));
         }
@@ -107,7 +107,8 @@ fn check_texts(texts: &[Text], files: &[String]) -> Vec<Finding> {
     found
 }
 
-/// Parses the Rust files. A file that its parent declares for tests is test code.
+/// Parses the Rust files. A file counts as test code if its parent module declares it only for
+/// tests.
 fn parse(texts: &[Text], found: &mut Vec<Finding>) -> Vec<Source> {
     let mut sources = Vec::new();
     // Skips generated files.

@@ -3,7 +3,8 @@
 //! `cargo xtask cluster delay` runs it in the network of a node if the kernel has no `netem`.
 //!
 //! The packets stay in a kernel queue of limited size, and this program handles only their numbers.
-//! However it ends, packets then pass without delay. It prints `ready` once it is active.
+//! When the program ends for any reason, packets pass without delay. The program prints `ready`
+//! once it is active.
 
 // This variable makes cargo rebuild the program for another checkout; see `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
@@ -69,8 +70,8 @@ fn run(asked: &Options) -> Result<(), String> {
     let end = asked.lasting.map(|lasting| Instant::now() + lasting);
     let devices = socket(None, DEVICES).map_err(failed("network devices"))?;
     let queue = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet queue"))?;
-    // It also works with a smaller buffer, but then some packets of a large burst pass without
-    // delay.
+    // Ignore errors: a smaller buffer also works, but some packets of a large burst then pass
+    // without delay.
     let _wide = net::sockopt::set_socket_recv_buffer_size_force(&queue, UNREAD);
     ask(&queue, &netlink::bind()).map_err(failed("the packet queue"))?;
     let tables = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet filter"))?;
@@ -80,7 +81,7 @@ fn run(asked: &Options) -> Result<(), String> {
     let chance = std::hash::RandomState::new().build_hasher().finish();
     let mut late = DelayQueue::new(asked.delay, asked.jitter, chance);
     let served = serve(&queue, &devices, end, &mut late);
-    // Otherwise the kernel would drop these packets.
+    // Release the remaining packets, because the kernel would drop them at exit.
     let rest = late.release_all().into_iter().try_for_each(|packet| accept(&queue, packet));
     served.and(rest).map_err(failed("the packet queue"))
 }
@@ -117,7 +118,7 @@ fn serve(
             match message {
                 KernelMessage::Packet(packet) => late.hold(packet, came),
                 KernelMessage::DeviceGone => return Ok(()),
-                // The answer is about a packet that disappeared with its device.
+                // Ignore this error. It concerns a packet whose network device was removed.
                 KernelMessage::Answer(_) => {}
             }
         }
@@ -128,7 +129,7 @@ fn accept(queue: &OwnedFd, packet: u32) -> Result<(), Errno> {
     net::send(queue, &netlink::accept(packet), SendFlags::empty()).map(|_| ())
 }
 
-/// Opens a netlink socket. Without a protocol, it is one for devices and routes.
+/// Opens a netlink socket. Without a protocol, the socket is for devices and routes.
 fn socket(protocol: Option<Protocol>, groups: u32) -> Result<OwnedFd, Errno> {
     let family = AddressFamily::NETLINK;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

@@ -1,9 +1,9 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! Nodes run the agent that cargo builds for developers, because it shares its libraries with the
-//! toolkit and is built minutes sooner. If the optimised agent is up to date, nodes run that one.
-//! Tests, packages and benchmarks build it. Cargo decides whether a program is up to date. It is
-//! only asked if a source has changed since the last time in this checkout.
+//! By default, nodes run the debug build of the agent, because it shares its libraries with the
+//! toolkit and builds minutes faster. They run the optimised agent instead if it is up to date.
+//! Tests, packages and benchmarks build the optimised agent. Cargo decides whether a program is up
+//! to date, but is only run if a source has changed since the last build in this checkout.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -46,8 +46,8 @@ struct Program {
 /// The files of a program that cargo reported as up to date.
 #[derive(Serialize, Deserialize)]
 struct Memory {
-    /// The checkout of the sources. A target folder may be copied to another checkout with other
-    /// sources.
+    /// The checkout that was built. It is recorded because a target folder may be copied to another
+    /// checkout with other sources.
     root: PathBuf,
     /// The sources and the program.
     files: Vec<Seen>,

@@ -1,7 +1,8 @@
 //! Packs layers into an archive that the engine can load.
 //!
-//! An import would create a new image every time and leave the old one behind. Loading the same
-//! bytes results in the same image on Docker and on Podman.
+//! The archive is loaded instead of imported, because an import would create a new image every time
+//! and leave the old one behind. Loading the same bytes results in the same image on Docker and on
+//! Podman.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};

@@ -17,10 +17,11 @@ pub(crate) struct Needs {
     pub(crate) folders: Vec<PathBuf>,
 }
 
-/// Reads the needs of a program.
+/// Reads which loader and libraries a program needs.
 ///
 /// # Errors
-/// The file is not a 64-bit Linux program for `arch` (in Go's names). The error says what it is.
+/// The file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names the actual
+/// file type.
 pub(crate) fn needs(path: &Path, bytes: &[u8], arch: &str) -> Result<Needs, String> {
     machine(path, bytes, arch)?;
     dynamic(bytes)
@@ -30,7 +31,8 @@ pub(crate) fn needs(path: &Path, bytes: &[u8], arch: &str) -> Result<Needs, Stri
 /// Checks whether a program is for `arch`, from the first 64 bytes of its file.
 ///
 /// # Errors
-/// The file is not a 64-bit Linux program for `arch` (in Go's names). The error says what it is.
+/// The file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names the actual
+/// file type.
 pub(crate) fn machine(path: &Path, bytes: &[u8], arch: &str) -> Result<(), String> {
     let what = |is: &str| format!("{} is {is}; the nodes run Linux/{arch}.", path.display());
     if !bytes.starts_with(&elf::ELFMAG) {
@@ -69,9 +71,8 @@ pub(crate) fn c_library(program: &[u8]) -> Option<String> {
     Some(parts.join("."))
 }
 
-/// Removes the parts that are not needed to run a program: names of functions and positions in the
-/// source. They are most of a program that cargo built for developers. If the format is unknown,
-/// the file is not changed.
+/// Strips symbols and debug information, which make up most of a debug build. If the format is
+/// unknown, the file is not changed.
 pub(crate) fn cut(mut program: Vec<u8>) -> Vec<u8> {
     if let Some(end) = loaded(&program) {
         program.truncate(end);

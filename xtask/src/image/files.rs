@@ -30,9 +30,10 @@ const TEXTS: [(&str, &str); 6] = [
     ("etc/os-release", "ID=quorate-node\nNAME=\"quorate node\"\nPRETTY_NAME=\"quorate node\"\n"),
 ];
 
-/// Libraries that C libraries before 2.34 load by name for name lookups. Included if they exist.
+/// Libraries that glibc before 2.34 loads at run time to resolve names. They are included if they
+/// exist.
 const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
-/// A version symbol of C libraries that need no other libraries for name lookups.
+/// If glibc contains this version symbol, it resolves names without other libraries.
 const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
 
 /// Collects all files. `given` must name all programs.
@@ -84,7 +85,7 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
     Ok(Contents { base: with_parents(base), agent: with_parents(agent), inputs })
 }
 
-/// Only these programs and the files that they need, in a system with a `/tmp`.
+/// Collects only these programs, the files that they need, and a `/tmp` folder.
 ///
 /// # Errors
 /// As [`collect`].

@@ -2,8 +2,8 @@
 //! registry or a Dockerfile.
 //!
 //! The image is named after the digest of its two layers: programs and libraries below, the agent
-//! above. The target folder remembers what went into the last build, so that an unchanged image
-//! costs a few dozen `stat` calls.
+//! above. The inputs of the last build are recorded in the target folder, so checking an unchanged
+//! image costs only a few dozen `stat` calls.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -128,9 +128,10 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
 
 /// An image that is only planned.
 pub(crate) enum Planned {
-    /// Nothing has to be built or fetched for it.
+    /// Nothing has to be built or fetched for the image.
     Known(Prepared),
-    /// The steps that are necessary before its key is known, as texts after "would".
+    /// The steps that must run before the image's key is known. The caller prints "would" before
+    /// each step.
     Unknown(Vec<String>),
 }
 
@@ -189,7 +190,7 @@ pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
 /// The path of the agent that nodes run. Builds it unless it is up to date.
 ///
 /// # Errors
-/// It does not build.
+/// The agent does not build.
 pub(crate) async fn agent_program(given: &Given) -> anyhow::Result<PathBuf> {
     match agent::fresh(given) {
         Some(path) => Ok(path),
@@ -200,7 +201,7 @@ pub(crate) async fn agent_program(given: &Given) -> anyhow::Result<PathBuf> {
 /// Like [`optimised_agent`], for callers without an async runtime.
 ///
 /// # Errors
-/// It does not build.
+/// The agent does not build.
 pub(crate) fn wait_for_optimised_agent() -> anyhow::Result<PathBuf> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(optimised_agent())
@@ -222,7 +223,7 @@ async fn etcd_of(given: &Given, ui: &Ui) -> anyhow::Result<PathBuf> {
     ui.line("programs", "fetching etcd with apt-get into the target folder");
     fetch::programs().await?;
     let etcd = sources::find(given, arch)?.etcd;
-    etcd.ok_or_else(|| sources::missing_program("etcd", arch, "the package did not hold it"))
+    etcd.ok_or_else(|| sources::missing_program("etcd", arch, "missing from the package"))
 }
 
 /// Loads the image if the engine does not have it. Then removes old images that no node uses.

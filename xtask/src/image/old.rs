@@ -20,7 +20,7 @@ pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     let mut dated = Vec::new();
     for image in engine.images().await?.into_iter().filter(ours) {
         let tagged = engine.image_tagged(&image.id).await?;
-        // Podman does not report the time, so it is unknown which images are new.
+        // Skip images without a tag time. Podman does not report it, so such an image might be new.
         if !tagged.is_empty() && !tagged.starts_with("0001") {
             dated.push((tagged, image));
         }
@@ -30,8 +30,8 @@ pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     Ok(old(&images, &engine.containers().await?))
 }
 
-/// Removes them, except the image with this tag. Ignores errors, because `cluster gc` tries again
-/// and reports them.
+/// Removes old images, except the image with the tag `new`. Ignores errors, because `cluster gc`
+/// tries again and reports them.
 pub(super) async fn remove(engine: &Engine, new: &str) {
     for tag in tags(engine).await.unwrap_or_default().iter().filter(|tag| *tag != new) {
         drop(engine.remove_image(tag).await);
@@ -44,7 +44,7 @@ fn ours(image: &Image) -> bool {
     image.labels.contains_key(IMAGE_KEY) && image.tags.iter().all(own)
 }
 
-/// The same for a list of images that starts with the newest one.
+/// Selects the tags of old, unused images. `images` must be sorted with the newest image first.
 fn old(images: &[Image], containers: &[Container]) -> Vec<String> {
     let used = |image: &Image| {
         let key = image.labels.get(IMAGE_KEY).filter(|key| !key.is_empty());

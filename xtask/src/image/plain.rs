@@ -11,7 +11,7 @@ use crate::project;
 use crate::project::LOCAL_IMAGE;
 use crate::ui::Ui;
 
-/// The record with the key of the programs when they were last read.
+/// The file that caches the key of the programs.
 const KEY: &str = "plain.json";
 
 /// Finds the programs, downloads or builds missing ones, and computes their key. Reads them only if

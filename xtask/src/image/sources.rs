@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::{elf, files, stamp};
 use crate::paths::{self, Exit};
 
-/// Programs that the user names; the rest is looked for.
+/// Paths of programs that the user specified. The other programs are found automatically.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Given {
     /// A Linux etcd, 3.4 or newer
@@ -63,7 +63,7 @@ impl Found {
             (_, None) => "busybox",
             _ => return Ok(self),
         };
-        Err(missing_program(missing, arch, "the package did not hold it"))
+        Err(missing_program(missing, arch, "missing from the package"))
     }
 }
 

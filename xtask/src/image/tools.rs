@@ -63,7 +63,7 @@ fn program(name: &str, package: &str) -> anyhow::Result<PathBuf> {
     let found = folders.map(|folder| folder.join(name)).find(|path| path.is_file());
     found.ok_or_else(|| {
         let text = format!(
-            "no {name} on this machine, which changes what a network does. \
+            "no {name} on this machine; this network fault needs it. \
              Debian/Ubuntu: apt install {package}. Or try partition, pause or kill."
         );
         Exit::error(Exit::MISSING, text)

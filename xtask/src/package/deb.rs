@@ -20,7 +20,7 @@ pub(super) fn possible() -> bool {
     Command::new("dpkg-deb").arg("--version").output().is_ok_and(|output| output.status.success())
 }
 
-/// Makes the package of the files below `tree`, and gives its path.
+/// Builds the package from the files below `tree`, and returns its path.
 pub(super) fn build(
     agent: &Path,
     tree: &Path,
@@ -34,7 +34,7 @@ pub(super) fn build(
     fs::write(control.join("control"), fields(version, arch, &c_library, size(tree)?))?;
     fs::write(control.join("conffiles"), CONFIGURATION)?;
     for name in SCRIPTS {
-        // A copy keeps the permission to run.
+        // `fs::copy` keeps the executable bit.
         fs::copy(paths::root().join("packaging/deb").join(name), control.join(name))?;
     }
     fs::write(tree.join("usr/share/doc/quorate/copyright"), COPYRIGHT)?;
@@ -54,8 +54,8 @@ License: MIT or Apache-2.0
  The texts are in /usr/share/doc/quorate/LICENSE-MIT and LICENSE-APACHE.
 ";
 
-/// The control file. etcd is a suggestion only: Debian starts its service when it is installed, and
-/// that takes the ports of a cluster.
+/// The control file. The package only suggests etcd, because installing Debian's etcd starts a
+/// service that occupies the cluster's ports.
 fn fields(version: &str, arch: &str, c_library: &str, kibibytes: u64) -> String {
     let mut text = String::from("Package: quorate\n");
     let _written = write!(

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use super::finish;
 use crate::{image, paths};
 
-/// Files of the repository and their places.
+/// Files of the repository and their paths in the package.
 const COPIED: [(&str, &str); 7] = [
     ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service"),
     ("packaging/site.yaml", "etc/quorate/site.yaml"),
@@ -48,7 +48,7 @@ pub(super) fn collect(agent: &Path, tree: &Path) -> anyhow::Result<()> {
     manual(&program, &tree.join(MANUAL))
 }
 
-/// Debian wants manual pages compressed, without the time of the compression.
+/// Writes the manual pages. Debian requires them to be compressed without a time stamp.
 fn manual(program: &Path, folder: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(folder)?;
     let mut command = Command::new(program);

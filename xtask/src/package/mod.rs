@@ -21,7 +21,7 @@ use crate::ui::Ui;
   sudo apt install ./target/package/quorate_*.deb
 
 The agent is built with all optimisations, which takes 5 to 10 minutes. The version ends with the
-time of the last commit, so apt takes the package of a later commit for an upgrade.")]
+time of the last commit, so apt treats the package of a later commit as an upgrade.")]
 pub(crate) struct Args {
     /// Directory for the packages [default: target/package]
     #[arg(long, value_name = "DIR")]
@@ -34,7 +34,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Runs it.
+/// Runs the command.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ui = Ui::new(args.json, false);
     let agent = match args.agent {
@@ -48,7 +48,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let folder = match args.out {
         Some(folder) => folder,
         None => {
-            // Earlier packages go, so that a pattern such as `quorate_*.deb` matches one file.
+            // Delete earlier packages, so that a pattern such as `quorate_*.deb` matches one file.
             let own = paths::target().join("package");
             std::fs::remove_dir_all(&own).or_else(absent)?;
             own
@@ -87,7 +87,7 @@ fn absent(failure: std::io::Error) -> std::io::Result<()> {
 /// The version of the workspace, and the time of the last commit.
 fn version() -> String {
     let mut git = Command::new("git");
-    // A clone may belong to another user than the one who packages it.
+    // Set `safe.directory`, because the clone may belong to another user.
     git.arg("-c").arg(format!("safe.directory={}", paths::root().display()));
     git.args(["log", "-1", "--format=%cd", "--date=format-local:%Y%m%d%H%M%S"]);
     let commit = git.env("TZ", "UTC").current_dir(paths::root()).output();
@@ -99,7 +99,8 @@ fn version() -> String {
 }
 
 /// Packs the tree. Its files belong to root, and its directories have the usual modes, whatever the
-/// umask here is. Nothing in it replaces what an administrator has edited.
+/// umask here is. The tarball leaves out `etc`, so that unpacking it never overwrites an
+/// administrator's edits.
 fn tarball(tree: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
     let name = tree.file_name().context("the tree has no name")?.to_string_lossy();
     let path = folder.join(format!("{name}-{}-linux.tar.gz", std::env::consts::ARCH));
@@ -114,7 +115,7 @@ fn tarball(tree: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
 /// Runs a program to its end.
 ///
 /// # Errors
-/// It does not start or it fails; then with what it wrote.
+/// The program does not start, or it fails. If it fails, the error contains its output.
 fn finish(mut command: Command) -> anyhow::Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot start {name}"))?;

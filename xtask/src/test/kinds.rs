@@ -57,9 +57,10 @@ pub(super) enum Runner {
 /// The names of tests that need a container engine contain this.
 const NEEDS_ENGINE: &str = "engine_";
 
-/// For tests that measure times, and for second attempts.
+/// Runs one test at a time. Used for tests that measure times, and for second attempts.
 const ALONE: &str = "--test-threads=1";
-/// Tests with containers wait a third of their time, so one more runs than there are processors.
+/// Runs three tests at a time on two processors, because tests with containers spend a third of
+/// their time waiting.
 const IN_PARALLEL: &str = "--test-threads=3";
 /// The tests with containers that measure times and disk usage.
 const MEASURE: &str = "figures::";
@@ -102,8 +103,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
             ..tests("containers", others.clone(), &[IN_PARALLEL, NEEDS_ENGINE, "--skip", MEASURE])
         },
         Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
-        // A busy machine can delay a cluster. A test that passes alone counts as passed and is
-        // listed.
+        // Retry failures, because a busy machine can delay a cluster. A test that then passes alone
+        // counts as passed, but the table lists it.
         xtask("examples", &["examples", "run", "--again"]),
         xtask("book", &["book", "verify", "--again"]),
     ]);

@@ -39,7 +39,7 @@ impl Paths {
             return false;
         }
         match word.split_once('/') {
-            // `examples/NAME` is a pattern for many paths. Build output is not tracked.
+            // Skip placeholders such as `examples/NAME`, and build output, which is not tracked.
             Some((first, rest)) => {
                 let stands_for_many = rest
                     .split('/')

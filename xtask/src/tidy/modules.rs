@@ -16,7 +16,7 @@ pub(super) struct Tables {
     pub(super) agent: Rows,
     /// Rows of the toolkit's modules.
     pub(super) xtask: Rows,
-    /// The rows that may use each library. Those of the toolkit start with `xtask `.
+    /// For each library, the modules that may use it. Names of toolkit modules start with `xtask `.
     pub(super) owners: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Row {
     pub(super) line: usize,
     /// The modules that it may use.
     pub(super) may_use: BTreeSet<String>,
-    /// Whether the module must be pure, without access to the outside.
+    /// Whether the module must be pure, that is, free of I/O.
     pub(super) pure: bool,
 }
 
@@ -83,7 +83,8 @@ fn quoted(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(Into::into).collect()
 }
 
-/// `` `graph`, xtask `tidy` `` as `graph` and `xtask tidy`.
+/// Parses a cell of the owners' table: `` `graph`, xtask `tidy` `` becomes `graph` and `xtask
+/// tidy`.
 fn owners_in(cell: &str) -> BTreeSet<String> {
     cell.split(',').map(|part| part.replace('`', "").trim().to_owned()).collect()
 }
@@ -115,7 +116,7 @@ pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
         for name in modules.iter().filter(|name| !name.is_empty() && !name.contains("::")) {
             if !rows.contains_key(name) {
                 let message =
-                    format!("`{name}` of `{prefix}` has no row; add it with what it may use");
+                    format!("`{name}` of `{prefix}` has no row; add one with its dependencies");
                 found.push(Finding::new(PAGE, 0, message));
             }
         }
@@ -128,8 +129,8 @@ pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     found
 }
 
-/// The modules in a circular dependency. They remain after modules without dependencies have been
-/// removed repeatedly.
+/// Finds the modules in a dependency cycle. It repeatedly removes modules without dependencies and
+/// returns the rest.
 fn circle(rows: &Rows) -> Option<Vec<String>> {
     let mut left: BTreeMap<&String, BTreeSet<&String>> = rows
         .iter()
@@ -258,7 +259,7 @@ mod tests {
         let found = messages(check_page(&read(SAMPLE), &sources));
         let expected = [
             "ARCHITECTURE.md:6: there is no module `b::deep`",
-            "ARCHITECTURE.md: `c` of `src/` has no row; add it with what it may use",
+            "ARCHITECTURE.md: `c` of `src/` has no row; add one with its dependencies",
         ];
         assert_eq!(found, expected);
     }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::finding::Finding;
 
-/// The file with the permissions.
+/// The file that lists the permitted licences and packages.
 pub(super) const PERMISSIONS: &str = "xtask/tidy.toml";
 
 /// The permitted licences and packages.
@@ -15,7 +15,7 @@ pub(super) const PERMISSIONS: &str = "xtask/tidy.toml";
 pub(super) struct Permissions {
     /// SPDX names.
     licences: BTreeSet<String>,
-    /// Packages with a licence that is permitted only for them, with the reason.
+    /// Packages that may use an otherwise forbidden licence, each with the reason.
     #[serde(default)]
     exceptions: BTreeMap<String, String>,
     /// Packages that may occur in several versions, with the reason.
@@ -72,19 +72,19 @@ pub(super) fn check(metadata: &Metadata, permissions: &Permissions) -> Vec<Findi
         if !permissions.duplicates.contains_key(*name) {
             let versions = versions.iter().copied().collect::<Vec<_>>().join(" and ");
             let message = format!(
-                "`{name}` is built in as {versions}; if it has to be, add the reason to \
+                "`{name}` is used in versions {versions}; if that is necessary, add the reason to \
                 {PERMISSIONS}"
             );
             found.push(Finding::new("Cargo.lock", 0, message));
         }
     }
     for name in permissions.exceptions.keys().filter(|name| !versions.contains_key(name.as_str())) {
-        let message = format!("`{name}` is no longer built in; remove it");
+        let message = format!("`{name}` is no longer a dependency; remove it");
         found.push(Finding::new(PERMISSIONS, 0, message));
     }
     for name in permissions.duplicates.keys() {
         if versions.get(name.as_str()).is_none_or(|versions| versions.len() < 2) {
-            let message = format!("`{name}` is no longer built in twice; remove it");
+            let message = format!("`{name}` is no longer duplicated; remove it");
             found.push(Finding::new(PERMISSIONS, 0, message));
         }
     }

@@ -37,7 +37,7 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
         let forbidden = BEGINNINGS.iter().any(|words| parts.starts_with(words))
             || ENDS.iter().any(|words| parts.ends_with(words));
         if forbidden {
-            let message = format!("a pure module names `{}`; take it as a value", parts.join("::"));
+            let message = format!("a pure module names `{}`; pass the value in", parts.join("::"));
             found.push(Finding::new(&source.path, named.line, message));
         }
     }

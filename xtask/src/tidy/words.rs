@@ -38,7 +38,7 @@ impl Visit<'_> for Habits<'_> {
     fn visit_expr_method_call(&mut self, call: &syn::ExprMethodCall) {
         let line = call.method.span().start().line;
         if call.method == "unwrap" && !self.source.in_test(line) {
-            let message = "`unwrap` outside tests; handle it, or `expect` with why it cannot fail";
+            let message = "`unwrap` outside tests; handle it, or use `expect` with a reason";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         visit::visit_expr_method_call(self, call);
@@ -47,7 +47,7 @@ impl Visit<'_> for Habits<'_> {
     fn visit_attribute(&mut self, attribute: &syn::Attribute) {
         let line = attribute.span().start().line;
         if attribute.path().is_ident("allow") {
-            let message = "`allow`; write `expect` with a reason, so that it goes when it can";
+            let message = "`allow`; use `expect` with a reason, which warns once it is unneeded";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         if attribute.path().is_ident("ignore") {
@@ -66,7 +66,7 @@ pub(super) fn check_machine_paths(path: &str, text: &str, here: &[String]) -> Ve
     for (index, line) in text.lines().enumerate() {
         for word in here.iter().chain(&common) {
             if let Some(at) = line.find(word.as_str()) {
-                // Report only a path that starts here: `/srv/work` does not match `/work`.
+                // Match only at the start of a path: `/srv/work` does not match `/work`.
                 let begins = !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '.');
                 if begins {
                     let message = format!("names a path of one machine: `{word}`");

@@ -9,10 +9,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-// Cargo builds this again in another checkout: see `.cargo/config.toml`.
+// This variable makes cargo rebuild the program for another checkout; see `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-/// The groups of commands that start agents, so that a first build includes the agent.
+/// The subcommands that start agents. For these, the first build includes the agent.
 const START_AGENTS: [&str; 5] = ["cluster", "examples", "book", "chaos", "test"];
 
 fn main() -> ExitCode {
@@ -57,8 +57,9 @@ struct Plan {
     message: Option<&'static str>,
 }
 
-/// The first build for a command that starts agents builds both programs at once, which uses all
-/// processors to the end. Later the toolkit builds the agent when it needs it.
+/// Decides which programs to build. If the command starts agents, the first build includes both the
+/// toolkit and the agent, which keeps all processors busy. On later runs, the toolkit builds the
+/// agent on demand.
 fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
     let help = |one: &OsString| one == "--help" || one == "-h";
     let starts_agents =
@@ -92,8 +93,8 @@ fn cargo() -> Command {
     without_package(Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into())))
 }
 
-/// Removes what the cargo that started this program says about this package. The build scripts of
-/// some libraries read these variables, and cargo would build them again.
+/// Removes the environment variables that the parent cargo set for this package. The build scripts
+/// of some libraries read these variables, so cargo would otherwise rebuild those libraries.
 fn without_package(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();
