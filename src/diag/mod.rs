@@ -135,8 +135,8 @@ pub fn suggest<'a>(
 }
 
 /// The maximum cost of one suggestion, in characters that are read and pairs that are compared.
-/// This is enough for thousands of names of usual length. Without it, two names as long as a file
-/// would take days.
+/// This is enough for thousands of names of usual length. Without a limit, comparing two names as
+/// long as a file would take days.
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.

@@ -1,7 +1,7 @@
 //! Replaces single resources of a graph without compiling the others.
 //!
 //! Returns `None` if other resources may be affected. This is the case if a resource is added,
-//! removed or moved, or if it receives from another resource than before.
+//! removed or moved, or if it receives values from a different sender.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use super::compile::{collected_vertex, local_vertex};
 use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
 use crate::kind;
 
-/// The graph `old` with the new fields of these resources of the file. `None` if other resources
-/// may be affected: one of these is not in the graph, manages another path, or receives from
-/// another resource.
+/// Returns `old` with new fields for the local resources in `specs`. Returns `None` if other
+/// resources may be affected: a resource in `specs` is not in the graph, or its path or sender has
+/// changed.
 pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
     replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))

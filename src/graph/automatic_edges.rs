@@ -56,8 +56,8 @@ struct Managed<'a> {
 
 impl Managed<'_> {
     /// Whether the other resource may wait for this directory. A directory from another host delays
-    /// only resources from the same host. Otherwise its failure would stop resources of this host's
-    /// file and of other hosts.
+    /// only resources from the same host. Otherwise, its failure would block local resources and
+    /// resources from third hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,
@@ -81,7 +81,8 @@ fn managed(graph: &Graph) -> Vec<Managed<'_>> {
 
 /// The edges that follow from the paths and are not declared, as positions in `managed`.
 fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
-    // The paths are clean, so they can be compared as text. A comparison by parts takes far longer.
+    // The paths are clean, so they can be compared as text. A comparison of path components takes
+    // far longer.
     let mut directories: HashMap<&OsStr, usize> = HashMap::new();
     for (at, one) in managed.iter().enumerate().filter(|(_, one)| one.directory) {
         directories.entry(one.path.as_os_str()).or_insert(at);
@@ -101,8 +102,8 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 }
 
 /// Sets of resources that would wait for each other if all wanted edges were added. Each cycle lies
-/// within one set, so only edges within a set are checked for cycles. A check of each of many files
-/// after a long chain would take quadratic time.
+/// within one set, so only edges within a set are checked for cycles. Checking every edge would
+/// take quadratic time if many files follow a long chain.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);

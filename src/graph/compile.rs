@@ -41,7 +41,7 @@ pub fn compile_with(
     let stated = stated_edges(program);
     let mut mistakes = cycle::declared_cycles(&stated);
     let here = |spec: &&ResourceSpec| !spec.export.as_ref().is_some_and(|export| export.hidden);
-    // Collecting into the map in one pass leaves no unused memory in it.
+    // Build the map in one pass, so that it wastes no memory.
     let built = program.resources.iter().filter(here).filter_map(|spec| {
         let vertex = local_vertex(kinds, spec).map_err(|found| mistakes.extend(found)).ok()?;
         Some((spec.id.clone(), Arc::new(vertex)))

@@ -22,7 +22,8 @@ impl ResourceSpec {
         for field in relative_inputs(kind, &self.fields) {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
-                // It was never built on this host, and a rule may replace the field.
+                // Only warn: this host does not apply the export, and a collect rule may replace
+                // the field.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message = format!("{}: `{field}` of an export is a relative path", self.id);
                     let help = "the hosts that collect it may not have this file; use `content`";
@@ -68,8 +69,8 @@ impl ResourceSpec {
     }
 }
 
-/// The directory of a relative path while it is checked. No resource is there, so the path differs
-/// from those of all resources.
+/// A placeholder directory that makes relative paths absolute during validation. It contains no
+/// resource, so these paths cannot collide with the path of a resource.
 pub(super) const SOMEWHERE: &str = "/.../";
 
 /// The same fields with absolute paths in place of relative ones, to check the other fields.
@@ -78,7 +79,7 @@ pub(super) fn provisional(kind: &Kind, fields: &Fields) -> Option<Fields> {
     let relative = relative_inputs(kind, fields);
     let mut checked = (!relative.is_empty()).then(|| fields.clone())?;
     for field in relative {
-        // `locate` reports a path that leads out.
+        // `locate` reports a path that leaves the directory of the graph file.
         let absolute = |path: &str| Ok(SOMEWHERE.to_owned() + &path.replace("../", ""));
         if let Some(Ok(value)) = fields.get(field).map(|value| replaced(value, &absolute)) {
             checked.insert(field, value);
@@ -124,7 +125,7 @@ fn inside(path: &str) -> Result<String, String> {
 mod tests {
     use crate::yaml;
 
-    /// The located paths of a program, or its mistakes.
+    /// The resolved paths of a program, or its mistakes.
     fn located(resources: &str) -> Result<Vec<String>, Vec<String>> {
         let text = format!("graph: g\nresources:\n{resources}");
         let (program, found) = yaml::parse(&text);

@@ -84,7 +84,7 @@ pub enum Origin {
     Local,
     /// Other hosts export it.
     Collected {
-        /// All exporting hosts, if they agree.
+        /// The hosts that export the resource with the same values.
         from: Vec<HostName>,
         /// The directory that it must not leave, if there is one.
         within: Option<Arc<Path>>,
@@ -122,8 +122,8 @@ pub enum EdgeOrigin {
 }
 
 impl Graph {
-    /// Replaces each vertex that is equal to one in `old` by that one, so that its resource keeps
-    /// its memory of earlier runs. Afterwards, equal vertices of both graphs are the same `Arc`.
+    /// Reuses the vertices of `old` that have not changed, so that their resources remember earlier
+    /// runs. Afterwards, equal vertices of both graphs are the same `Arc`.
     pub fn keep(&mut self, old: &Graph) {
         for (id, vertex) in &mut self.vertices {
             if let Some(before) = old.vertices.get(id).filter(|before| *before == vertex) {

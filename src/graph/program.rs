@@ -121,8 +121,8 @@ impl ResourceSpec {
         built.map_err(|found| found.into_iter().map(located).collect())
     }
 
-    /// Builds the resource from these fields. If it still has to receive a field that the kind
-    /// needs, a substitute waits for the value.
+    /// Builds the resource from these fields. If a required field has not been received yet,
+    /// returns a placeholder that waits for the value.
     fn build_as(&self, kind: &Kind, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
         kind.build(&self.id, fields).or_else(|found| {
             let awaited = |one: &FieldError| {
@@ -236,18 +236,17 @@ impl Program {
 pub struct Collected {
     /// Its kind, and its name on this host.
     pub id: ResourceId,
-    /// Its fields, after the rule.
+    /// Its fields, as the collect rule has rewritten them.
     pub fields: Fields,
     /// Its meta parameters. They come from the rule, never from the exporting host.
     pub meta: Arc<Meta>,
     /// The exporting hosts; several if they agree.
     pub from: Vec<HostName>,
-    /// The full rule that collected it.
+    /// The ID of the rule that collected the resource, unless it is a legacy rule.
     pub rule: Option<Arc<str>>,
-    /// The directory that its path must not leave, clean and absolute, if there is one.
+    /// The directory that the resource is confined to, if any. The path is clean and absolute.
     pub within: Option<Arc<Path>>,
-    /// Whether its export was withdrawn. Its fields then describe the opposite, which is applied
-    /// once.
+    /// Whether its export was withdrawn. Its fields then undo the resource, and are applied once.
     pub gone: bool,
     /// The built resource.
     pub built: Built,

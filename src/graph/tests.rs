@@ -12,7 +12,7 @@ use crate::kind::test_run::{built, context};
 use crate::kind::{Context, FieldError, Hints, Kind, Outcome, Watch};
 use crate::spec::{Export, Value};
 
-/// A kind that manages the path that is its name; with a field `bad` it cannot be built.
+/// A kind that treats its name as the managed path. It rejects resources with a field `bad`.
 static THING: Kind = Kind::new("thing", &[], |id, fields| {
     if fields.contains_key("bad") {
         let one = |field| FieldError { field, message: "is bad".to_owned(), help: None };

@@ -223,7 +223,7 @@ fn brief(text: &str) -> String {
     text.chars().take(60).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// The texts that a matcher accepts, for people.
+/// Describes the texts that a matcher accepts, for messages.
 fn shown(matcher: &Matcher) -> String {
     match matcher {
         Matcher::Is(text) | Matcher::Glob(text) => format!("\"{text}\""),

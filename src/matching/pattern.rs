@@ -71,8 +71,8 @@ fn is_plain(glob: &str) -> bool {
     !glob.is_empty() && !glob.contains(['*', '?', '[', ']', '{', '}', '\\'])
 }
 
-/// Compiles a glob without globset's own compiler, which assumes that this cannot fail. But nested
-/// braces can be deeper than a regular expression may be.
+/// Compiles a glob. Avoids globset's own compiler, which assumes that compilation cannot fail. It
+/// does fail if braces are nested more deeply than a regular expression allows.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
         return Err("an empty glob matches nothing".to_owned());
@@ -93,7 +93,7 @@ fn regex(text: &str) -> Result<Regex, String> {
     if text.len() > REGEX_BYTES_MAX {
         return Err(format!("a regex has at most {REGEX_BYTES_MAX} bytes"));
     }
-    // Compile the text alone first, so that the added parentheses cannot close one of its own.
+    // Compile the text alone first. The added parentheses could hide unbalanced ones in the text.
     let build = |text: &str| RegexBuilder::new(text).size_limit(REGEX_SIZE_MAX).build();
     build(text).and_then(|_| build(&format!("^(?:{text})$"))).map_err(|why| {
         let why = why.to_string();
@@ -107,18 +107,18 @@ fn regex(text: &str) -> Result<Regex, String> {
 pub struct Globs(Vec<Pattern>);
 
 impl Globs {
-    /// Compiles them.
+    /// Compiles the globs.
     pub fn new(globs: &[String]) -> Result<Self, String> {
         let one = |text: &String| Pattern::new(&Matcher::Glob(text.clone()));
         globs.iter().map(one).collect::<Result<_, _>>().map(Globs)
     }
 
-    /// Whether one of them matches. False if there are none.
+    /// Whether any glob matches. False for an empty list.
     pub fn matches(&self, text: &str) -> bool {
         self.0.iter().any(|one| one.matches(text))
     }
 
-    /// The position of the first one that matches.
+    /// The position of the first glob that matches.
     pub fn first(&self, text: &str) -> Option<usize> {
         self.0.iter().position(|one| one.matches(text))
     }
@@ -153,13 +153,13 @@ impl Test {
 pub struct Labels(Vec<(String, Test)>);
 
 impl Labels {
-    /// Compiles them.
+    /// Compiles the conditions.
     pub fn new(tests: &BTreeMap<String, LabelTest>) -> Result<Self, String> {
         let one = |(key, test): (&String, &LabelTest)| Ok((key.clone(), Test::new(test)?));
         tests.iter().map(one).collect::<Result<_, _>>().map(Labels)
     }
 
-    /// Whether all are true.
+    /// Whether all conditions are true.
     pub fn hold(&self, labels: &BTreeMap<String, String>) -> bool {
         self.0.iter().all(|(key, test)| test.holds(labels.get(key).map(String::as_str)))
     }

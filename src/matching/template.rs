@@ -35,10 +35,10 @@ impl Scope {
 /// Why a template has no result.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum TemplateError {
-    /// A value in a path is not a single plain part of it.
+    /// A value that is inserted into a path is not a single plain segment.
     #[error("\"{0}\" is not one path segment")]
     Segment(String),
-    /// A name in it has no value.
+    /// A variable in the template is undefined.
     #[error("{0} is undefined")]
     Undefined(String),
     /// Anything else.
@@ -56,7 +56,7 @@ impl Expression {
         parse::expression(source, scope).map(Expression)
     }
 
-    /// The result, which must be true or false. Otherwise, returns the reason why there is none.
+    /// Evaluates the expression. Fails with a reason unless the result is true or false.
     pub fn truth(&self, vars: &Vars<'_>) -> Result<bool, String> {
         let value = Run::new(vars).and_then(|mut run| run.value(&self.0));
         match value.map_err(|error| error.to_string())? {

@@ -183,7 +183,7 @@ fn exports_can_be_filtered_sorted_and_joined() {
     let set = "{% if true %}{% set a = 1 %}{% endif %}\
                {% for e in exports %}{% set a = a + 1 %}{{ a }}\
                {% endfor %}{{ a }}";
-    assert_eq!(all(set), Ok("2221".into()), "what a loop sets ends with each turn");
+    assert_eq!(all(set), Ok("2221".into()), "a variable set in a loop lasts one iteration");
     let first = "{{ (exports|first).host }}";
     assert_eq!(gathered(first, &[]), Err("the first item of an empty list is undefined".into()));
 }

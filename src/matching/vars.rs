@@ -64,7 +64,7 @@ pub(super) enum Map<'v> {
     Fields(&'v Fields),
     Export(&'v Subject<'v>),
     Me(&'v ThisHost),
-    /// The `loop` variable: the current turn and the number of turns.
+    /// The `loop` variable: the current iteration and the number of iterations.
     Turn(usize, usize),
 }
 

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use super::{Picture, plain};
 
-/// `digraph` with one node and one edge a line: `quorate graph FILE --format dot | dot -Tsvg`.
+/// Renders a `digraph` with one line per node and per edge. To draw it, run `quorate graph FILE
+/// --format dot | dot -Tsvg`.
 pub fn dot(picture: &Picture) -> String {
     let mut out = format!("digraph {} {{\n", quoted(&picture.graph));
     out.push_str("  rankdir=LR;\n  node [shape=box, style=rounded, fontname=\"monospace\"];\n");

@@ -3,23 +3,23 @@
 
 use std::ops::Range;
 
-/// How many bends edges may have in all. Edges over many columns have one in each, so that they
-/// pass between the boxes; a graph of ten thousand in a row would have millions, and is drawn with
-/// straight ones.
+/// The maximum number of bends in all edges together. An edge bends in each column that it crosses,
+/// so that it passes between the boxes. A chain of ten thousand resources could need millions of
+/// bends, so such a graph is drawn with straight edges.
 const BENDS_MAX: usize = 20_000;
 
-/// How often the columns are ordered by their neighbours, there and back. More changes little.
+/// The number of sweeps that sort the columns by their neighbours, forwards and backwards. More
+/// sweeps hardly improve the picture.
 const SWEEPS: usize = 6;
 
-/// Where everything stands, in points.
+/// The positions of resources and edges, in points.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Layout {
     /// The centre of each resource, from the top.
     pub(super) y: Vec<f64>,
-    /// For each edge, in the order that was given, the heights at which it passes the columns
-    /// between those of its ends.
+    /// For each edge, in input order, the heights at which it crosses the columns between its ends.
     pub(super) bends: Vec<Vec<f64>>,
-    /// The height of all.
+    /// The total height.
     pub(super) height: f64,
 }
 
@@ -90,7 +90,7 @@ fn connect(spots: &mut [Spot], from: usize, to: usize) {
     spots[to].before.push(from);
 }
 
-/// One below the other, in this order, with the middle at zero.
+/// Stacks the spots of a column from top to bottom, centred on zero.
 fn stack(spots: &mut [Spot], column: &[usize]) {
     let all: f64 = column.iter().map(|at| spots[*at].height).sum();
     let mut top = -all / 2.0;
@@ -100,7 +100,8 @@ fn stack(spots: &mut [Spot], column: &[usize]) {
     }
 }
 
-/// Orders each column by the mean place of its neighbours on one side; equal ones keep their order.
+/// Sorts the spots of each column by the mean position of their neighbours on one side. The sort is
+/// stable.
 fn order(spots: &mut [Spot], columns: &mut [Vec<usize>], forward: bool) {
     for column in in_direction(columns.len(), forward) {
         let mut wanted: Vec<(f64, usize)> =
@@ -124,7 +125,7 @@ fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
             free = y + half;
             pushed += y - wanted;
         }
-        // Everything was pushed down only; what is left is to share that between up and down.
+        // The loop only pushed spots down. Move the column up by the average push to balance this.
         let shift = pushed / (wanted.len().max(1) as f64);
         columns[column].iter().for_each(|at| spots[*at].y -= shift);
     }
@@ -134,7 +135,8 @@ fn in_direction(columns: usize, forward: bool) -> Box<dyn Iterator<Item = usize>
     if forward { Box::new(0..columns) } else { Box::new((0..columns).rev()) }
 }
 
-/// The mean place of the neighbours on the side that is placed already; its own without any.
+/// The mean position of a spot's neighbours on the side that is already placed. A spot without such
+/// neighbours keeps its position.
 fn mean(spots: &[Spot], at: usize, forward: bool) -> f64 {
     let neighbours = if forward { &spots[at].before } else { &spots[at].after };
     if neighbours.is_empty() {

@@ -1,10 +1,10 @@
-//! A graph in the language of Mermaid, which forges and wikis draw by themselves.
+//! Renders a graph in the Mermaid language, which code hosting sites and wikis can display.
 
 use std::fmt::Write;
 
 use super::{Picture, plain};
 
-/// A `flowchart` with one node and one edge a line.
+/// Renders a `flowchart` with one line per node and per edge.
 pub fn mermaid(picture: &Picture) -> String {
     let mut out = String::from("flowchart LR\n");
     let mut absent = Vec::new();
@@ -41,7 +41,7 @@ pub fn mermaid(picture: &Picture) -> String {
     out
 }
 
-/// Mermaid reads entities with `#` in place of `&`, and markup in what is left.
+/// Escapes characters that Mermaid would read as markup. Its entities start with `#`, not `&`.
 fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,5 +1,5 @@
-//! A graph as people look at it: resources, their results and their order, with a rendering for
-//! each format. The same graph always gives the same text.
+//! Renders a graph in several formats, with its resources, their results and their order. The same
+//! graph always gives the same text.
 
 use std::collections::BTreeMap;
 
@@ -22,68 +22,69 @@ pub use text::text;
 /// The version of the JSON form. Keys are only ever added.
 const VERSION: u32 = 1;
 
-/// A graph to look at. Serialised, it is what `quorate graph --format json` prints.
+/// A graph prepared for display. `quorate graph --format json` prints this structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Picture {
     /// The version of this form, 1.
     pub v: u32,
     /// The name of the graph.
     pub graph: String,
-    /// All resources, in the order of kinds and names.
+    /// All resources, sorted by kind and name.
     pub resources: Vec<Node>,
-    /// All edges, in the order of their ends.
+    /// All edges, sorted by the resources that they connect.
     pub edges: Vec<Link>,
 }
 
 /// A resource in the picture.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Kind and name as `kind[name]`; the edges name it so.
+    /// Kind and name as `kind[name]`. Edges refer to the resource by this ID.
     pub id: String,
     /// The kind.
     pub kind: String,
     /// The name, without any export mark.
     pub name: String,
-    /// What becomes of it here.
+    /// Whether and why this host applies the resource.
     pub standing: Standing,
     /// Other hosts can collect it.
     pub exported: bool,
     /// The hosts that export it, when it was collected.
     pub from: Vec<String>,
-    /// The state in the agent that runs it; null for a file.
+    /// The state of the resource in a running agent. Null if the picture shows a graph file.
     pub state: Option<String>,
 }
 
-/// What becomes of a resource on this host.
+/// Whether and why this host applies a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Standing {
-    /// Applied here, as this host's file says.
+    /// Declared in this host's graph file and applied here.
     Local,
-    /// Applied here, as other hosts export it.
+    /// Collected from other hosts and applied here.
     Collected,
     /// Exported to others and not applied here.
     Hidden,
-    /// Named by an edge and not here: it has to be collected first.
+    /// An edge refers to the resource, but it has not been collected yet.
     Awaited,
 }
 
 /// An edge in the picture: `from` runs first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// The id of what runs first.
+    /// The ID of the resource that runs first.
     pub from: String,
-    /// The id of what runs after it.
+    /// The ID of the resource that runs second.
     pub to: String,
-    /// Derived from what the resources manage, in place of written in the file.
+    /// Whether the edge was derived from managed paths instead of declared in the file.
     pub automatic: bool,
-    /// A change in the first refreshes the second.
+    /// Whether a change in `from` refreshes `to`.
     pub notify: bool,
     /// The label in the file.
     pub name: Option<String>,
 }
 
-/// The picture of `graph`, which was compiled from `program`. `state` says the state of what runs.
+/// The picture of `graph`, which was compiled from `program`. `state` returns the state of a
+/// resource in a running agent.
 pub fn of(
     program: &Program,
     graph: &Graph,
@@ -111,7 +112,8 @@ pub fn of(
         let link = Link { automatic, notify: edge.notify, ..link(from, to, edge.name.clone()) };
         edges.insert((from.clone(), to.clone()), link);
     }
-    // What the graph leaves out since one end is not here is what somebody looks for.
+    // The graph omits edges to missing resources. Show them anyway, because users want to see which
+    // resources are missing.
     for spec in &program.edges {
         for end in [&spec.from, &spec.to] {
             nodes.entry(end.clone()).or_insert_with(|| node(end, Standing::Awaited));
@@ -140,7 +142,7 @@ fn link(from: &ResourceId, to: &ResourceId, name: Option<String>) -> Link {
     Link { from: from.to_string(), to: to.to_string(), automatic: false, notify: false, name }
 }
 
-/// An edge by the positions of its ends.
+/// An edge with the indices of its two resources.
 #[derive(Clone, Copy, Debug)]
 struct Ends<'a> {
     from: usize,
@@ -160,7 +162,8 @@ impl Picture {
         ends.collect()
     }
 
-    /// For each resource the longest way to it from one that waits for nothing.
+    /// For each resource, the length of the longest path to it from a resource without
+    /// predecessors.
     fn ranks(&self) -> Vec<usize> {
         let ends = self.ends();
         graph::ranks(self.resources.len(), ends.iter().map(|edge| (edge.from, edge.to)))
@@ -168,7 +171,7 @@ impl Picture {
 }
 
 impl Node {
-    /// What there is to say besides its name, in a few words.
+    /// Short notes to show beside the name of the resource.
     fn remarks(&self) -> Vec<String> {
         let mut remarks: Vec<String> = self.state.iter().map(|state| plain(state)).collect();
         if !self.from.is_empty() {
@@ -183,21 +186,21 @@ impl Node {
         remarks
     }
 
-    /// It is in the picture without being applied here.
+    /// Whether the resource is shown but not applied on this host.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }
 }
 
 impl Link {
-    /// What there is to say about it, in a few words; nothing for an ordinary declared edge.
+    /// Short notes about the edge. Empty for an ordinary declared edge.
     fn remarks(&self) -> Vec<&'static str> {
         let all = [(self.automatic, "automatic"), (self.notify, "notify")];
         all.into_iter().filter(|(is, _)| *is).map(|(_, word)| word).collect()
     }
 }
 
-/// A text that can neither drive a terminal nor break a line.
+/// Makes a text safe to print: the result has no control characters or line breaks.
 fn plain(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

@@ -6,19 +6,19 @@ use std::fmt::Write;
 
 use super::{Ends, Node, Picture, Standing, layout, plain};
 
-/// The advance of one column of a monospace font of 12 points.
+/// The width of one character in a 12-point monospace font.
 const CHAR: f64 = 7.3;
 /// The longest label in columns; the whole name is in the tooltip.
 const LABEL_MAX: usize = 48;
-/// From a box's edge to its text.
+/// The space between the border of a box and its text.
 const PADDING: f64 = 8.0;
-/// The height of a box with one line, and what a second one adds.
+/// The height of a box with one line, and the extra height for a second line.
 const LINE: f64 = 24.0;
 const SECOND_LINE: f64 = 14.0;
-/// Between two boxes, from top to bottom and from left to right.
+/// The vertical and horizontal gaps between two boxes.
 const GAP: f64 = 12.0;
 const COLUMN_GAP: f64 = 72.0;
-/// Around everything.
+/// The margin around the picture.
 const MARGIN: f64 = 12.0;
 
 const STYLE: &str = "\
@@ -47,7 +47,7 @@ struct Placed<'a> {
     height: f64,
 }
 
-/// A picture that stands alone.
+/// Renders a self-contained SVG document.
 pub fn svg(picture: &Picture) -> String {
     let ends = picture.ends();
     let ranks = picture.ranks();
@@ -167,7 +167,8 @@ fn draw_box(out: &mut String, one: &Placed<'_>) {
     out.push_str("</g>\n");
 }
 
-/// From the right side of the first box to the left side of the second, past the boxes between.
+/// Draws an edge from the right side of its first box to the left side of its second box. The edge
+/// avoids the boxes in between.
 fn draw_edge(
     out: &mut String,
     edge: &Ends<'_>,

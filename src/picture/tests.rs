@@ -1,4 +1,4 @@
-//! What the pictures of one graph with everything in it look like.
+//! Tests each output format with a graph that uses all features.
 
 use super::*;
 use crate::{graph, yaml};

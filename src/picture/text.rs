@@ -6,10 +6,10 @@ use std::fmt::Write;
 use super::{Picture, plain};
 use crate::ident::counted;
 
-/// The widest column of names; longer ones push what follows to the right.
+/// The maximum width of the name column. A longer name pushes the rest of its line to the right.
 const NAMES_WIDTH_MAX: usize = 60;
 
-/// One line for each resource: its name, what it runs after, and what else there is to say.
+/// Renders one line for each resource, with its name, its predecessors and any notes.
 pub fn text(picture: &Picture) -> String {
     let ends = picture.ends();
     let mut before: BTreeMap<usize, Vec<String>> = BTreeMap::new();

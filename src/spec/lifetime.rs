@@ -10,7 +10,7 @@ pub enum Lifetime {
     Session,
     /// Until it is withdrawn.
     Permanent,
-    /// This number of seconds longer than its host is present.
+    /// As long as its host is present, plus this number of seconds.
     For(u64),
 }
 

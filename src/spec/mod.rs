@@ -77,7 +77,7 @@ pub enum CollectRule {
         kind: String,
         /// The directory that replaces the exported one, with a final slash.
         pattern: Option<String>,
-        /// Where the rule stands in the file.
+        /// The position of the rule in the file.
         span: Span,
     },
     /// A rule that selects and rewrites exports.

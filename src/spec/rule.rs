@@ -43,7 +43,7 @@ pub struct FullRule {
     pub meta: Arc<Meta>,
     /// The directory that no path may leave.
     pub within: Option<String>,
-    /// Its consents.
+    /// The risky effects that the rule explicitly allows.
     pub allow: BTreeSet<Consent>,
     /// Which host wins if exporting hosts disagree.
     pub conflict: Conflict,
@@ -57,11 +57,12 @@ pub struct FullRule {
     pub after: Vec<Reference>,
     /// Resources that run after those of this rule.
     pub before: Vec<Reference>,
-    /// Resources that run after those of this rule, and that its changes refresh.
+    /// Resources that run after the collected resources, and are refreshed when one of them
+    /// changes.
     pub notify: Vec<Reference>,
     /// If set, the rule makes one resource from all exports, instead of one from each.
     pub gather: Option<Gather>,
-    /// Where the rule stands in the file.
+    /// The position of the rule in the file.
     pub span: Span,
 }
 
@@ -252,7 +253,7 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// None. The applied resource stays while a host still exports it like that.
+    /// No host wins. The applied resource stays as long as some host exports the same values.
     Hold,
     /// The host that published last.
     Newest,
@@ -267,16 +268,16 @@ pub enum Gone {
     Forget,
     /// It is still managed, with its last values.
     Freeze,
-    /// Its opposite is applied once.
+    /// It is undone once. For example, a file is removed.
     Remove,
 }
 
 /// How long a rule waits for more changes before it applies them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Apply the changes when there were no further ones for this time.
+    /// The rule applies the changes after this much time without a further change.
     pub quiet: Duration,
-    /// Apply them at the latest this time after the first change.
+    /// The maximum delay after the first change.
     pub max: Duration,
 }
 

@@ -1,7 +1,8 @@
 //! The filters that expressions can use after `|`.
 //!
-//! Each filter pays for the data that it reads and creates before it does so. No filter puts a list
-//! into a list: each item of its result was an item of its input, or is a single text or number.
+//! Each filter charges the evaluation's budget before it reads or creates data. No filter puts a
+//! list into a list: each item of its result was an item of its input, or is a single text or
+//! number.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -157,7 +158,7 @@ fn end<'v>(
     found.ok_or_else(|| TemplateError::Undefined(format!("the {name} item of an empty list")))
 }
 
-/// The value of an item under a name, or under several names separated by dots. Without a name, the
+/// Looks up an attribute of an item. The name can be a path with dots. Without a name, returns the
 /// item itself.
 fn attribute<'v>(
     run: &mut Run<'v>,
@@ -242,7 +243,7 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
     Ok(Val::List(kept.into()))
 }
 
-/// The items, each with its sort key. This also pays for the comparisons.
+/// The items, each with its sort key. Also charges the budget for the comparisons.
 fn keyed<'v>(
     run: &mut Run<'v>,
     of: &Val<'v>,

@@ -26,8 +26,8 @@ pub(super) const SLOW: usize = 4;
 
 /// The largest result, in bytes, for a field or as JSON.
 pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
-/// The size that counts for each item of a list or map. This is approximately the memory that it
-/// needs.
+/// How many bytes each item of a list or map adds to the size of a result. This is approximately
+/// the memory that it needs.
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the result is larger than 1 MiB";
 
@@ -330,7 +330,7 @@ impl<'v> Run<'v> {
     }
 }
 
-/// A value that can be compared and written. Lists and maps cannot.
+/// Converts a value to a scalar, which can be compared and printed. Fails for lists and maps.
 pub(super) fn scalar<'s>(value: &'s Val<'_>) -> Result<Scalar<'s>, TemplateError> {
     let why = || wrong(format!("expected text or a number, found {}", value.named()));
     value.scalar().ok_or_else(why)

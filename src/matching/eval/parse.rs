@@ -17,12 +17,12 @@ use super::short;
 use crate::matching::Scope;
 use crate::spec::Value;
 
-/// The highest number of names, constants and operators in an expression, because each can contain
-/// another one.
+/// The maximum number of names, constants and operators in an expression. This limits the nesting
+/// depth.
 const TOKENS_MAX: usize = 256;
 /// The longest template, in bytes.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
-/// The highest number of statements `{% … %}` in a template, because each can contain another one.
+/// The maximum number of statements `{% … %}` in a template. This limits the nesting depth.
 const STATEMENTS_MAX: usize = 128;
 
 /// A part of a template.
@@ -147,7 +147,7 @@ fn measure(source: &str, alone: bool) -> Result<(), String> {
             _ => tokens += 1,
         }
         if tokens > TOKENS_MAX {
-            return Err(format!("an expression has at most {TOKENS_MAX} names and signs"));
+            return Err(format!("an expression has at most {TOKENS_MAX} tokens"));
         }
     }
     if statements > STATEMENTS_MAX {
