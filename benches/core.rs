@@ -18,10 +18,10 @@ fn main() {
     divan::main();
 }
 
-/// Files of a hundred bytes, each after those that `before` names.
+/// A graph with `n` files of a hundred bytes. `before` returns the predecessors of each file.
 fn text(n: usize, before: impl Fn(usize) -> Vec<usize>) -> String {
     let mut text = "graph: bench\nresources:\n  file:\n".to_owned();
-    let write = "a string takes everything";
+    let write = "writing to a string cannot fail";
     for at in 0..n {
         let line = format!("{at:08} {}", "x".repeat(90));
         write!(
@@ -49,7 +49,7 @@ fn none(_: usize) -> Vec<usize> {
     Vec::new()
 }
 
-/// Up to four earlier files, by a fixed rule.
+/// Chooses up to four earlier files as predecessors, the same ones in every run.
 fn four(at: usize) -> Vec<usize> {
     let mut all: Vec<usize> = (1..=4).map(|k| at.wrapping_mul(k * 7919) % at.max(1)).collect();
     all.retain(|from| *from < at);
@@ -84,7 +84,7 @@ fn compile_with_four_edges_each(bencher: Bencher<'_, '_>, n: usize) {
     bencher.bench(|| graph::compile(&program, &[]));
 }
 
-/// The difference of two graphs. Equal vertices are kept.
+/// Measures the comparison of two equal graphs, which keeps all vertices.
 #[divan::bench(args = SIZES)]
 fn keep_of_an_equal_graph(bencher: Bencher<'_, '_>, n: usize) {
     let (old, new) = (compiled(n, none), compiled(n, none));
@@ -94,7 +94,7 @@ fn keep_of_an_equal_graph(bencher: Bencher<'_, '_>, n: usize) {
     });
 }
 
-/// The position of each vertex in the order, in a graph with up to four edges for each.
+/// Measures the topological sort of a graph with up to four edges per vertex.
 #[divan::bench(args = SIZES)]
 fn sort_with_four_edges_each(bencher: Bencher<'_, '_>, n: usize) {
     let edges = (0..n).flat_map(|at| four(at).into_iter().map(move |from| (from, at)));
@@ -123,7 +123,7 @@ fn automatic_edges(bencher: Bencher<'_, '_>, graph: &Graph) {
     });
 }
 
-/// Nested directories: ten in each, as deep as that takes.
+/// A tree of directories with ten subdirectories each.
 #[divan::bench(args = SIZES)]
 fn automatic_edges_of_a_tree(bencher: Bencher<'_, '_>, n: usize) {
     let digits = |at: usize| at.to_string().chars().map(String::from).collect::<Vec<_>>();
@@ -132,7 +132,7 @@ fn automatic_edges_of_a_tree(bencher: Bencher<'_, '_>, n: usize) {
     automatic_edges(bencher, &directories(n, path));
 }
 
-/// All others directly in the first one.
+/// The first directory is the parent of all others.
 #[divan::bench(args = SIZES)]
 fn automatic_edges_of_one_directory(bencher: Bencher<'_, '_>, n: usize) {
     let path = |at| if at == 0 { "top".to_owned() } else { format!("top/{at}") };

@@ -1,5 +1,5 @@
-//! A valid program compiles without a cycle, always to the same graph, and that graph does not
-//! differ from itself. Invalid texts belong to the target `yaml`.
+//! A valid program always compiles to the same graph, and the graph has no cycle. The target `yaml`
+//! covers invalid texts.
 
 #![no_main]
 
@@ -13,7 +13,7 @@ use quorate::yaml;
 
 fuzz_target!(|text: &str| {
     let Some(program) = yaml::parse(text).0 else { return };
-    let compiled = compile(&program, &[]).expect("what is accepted compiles");
+    let compiled = compile(&program, &[]).expect("a valid program compiles");
     assert_eq!(Ok(&compiled), compile(&program, &[]).as_ref());
     let graph = &compiled.graph;
     let applied =
@@ -27,7 +27,7 @@ fuzz_target!(|text: &str| {
     assert_eq!(ordered(graph), graph.vertices.len(), "a cycle: {:?}", graph.edges);
 });
 
-/// The number of vertices that can run, each after all before it.
+/// The number of vertices that a topological sort reaches.
 fn ordered(graph: &Graph) -> usize {
     let mut before: BTreeMap<&ResourceId, usize> =
         graph.vertices.keys().map(|id| (id, 0)).collect();

@@ -1,6 +1,6 @@
-//! Any bytes are read as a record, a body, a publisher, a presence or a policy, or rejected with a
-//! reason. What was read is written again without a difference. The target corrects the digest,
-//! since a wrong one would end every run at once.
+//! Decodes arbitrary bytes as a record, a body, a publisher, a presence and a policy. Invalid bytes
+//! must be rejected with a reason. A decoded value must survive a round trip. The target corrects
+//! the digest, because a wrong digest would end every run at once.
 
 #![no_main]
 
@@ -27,7 +27,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
 });
 
-/// The fields that these bytes are as the body of a record.
+/// Decodes these bytes as the body of a record.
 fn body(bytes: &[u8]) -> Content {
     let mut digest = "sha256:".to_owned();
     for byte in Sha256::digest(bytes) {
@@ -69,7 +69,7 @@ fn read(bytes: &[u8]) {
     assert_eq!(decode_any("file", &encode("file", &record)), decoded);
 }
 
-/// Writes fields beside their record and reads both.
+/// Encodes fields as a body that is separate from its record, and decodes both.
 fn apart(fields: &Fields) {
     let record = Record {
         generation: 1,

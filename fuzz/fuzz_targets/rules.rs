@@ -1,8 +1,8 @@
-//! Any rules and any exports give a collection, in any order of the exports the same, and one bad
-//! exporter takes nothing from another one.
+//! Applies arbitrary collect rules to arbitrary exports. The result must not depend on the order of
+//! the exports, and its messages must not contain control characters.
 //!
-//! The rules come first, as a graph file, then a line `%%`, then the exports as a document. Texts
-//! with mistakes are left to the target `yaml`.
+//! The input is a graph file with the rules, a line `%%`, and a document with the exports. The
+//! target `yaml` covers invalid texts.
 
 #![no_main]
 

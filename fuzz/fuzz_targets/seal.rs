@@ -1,5 +1,6 @@
-//! Arbitrary bytes in place of a sealed field do not open and cause no panic. A sealed field opens
-//! for its hosts, and for nobody after any change. Any bytes can be a key.
+//! Arbitrary bytes in place of a sealed field must fail to decrypt, without a panic. The recipients
+//! of a sealed field can decrypt it, but not after it was modified. The target also tries arbitrary
+//! bytes as a key.
 
 #![no_main]
 
@@ -15,7 +16,7 @@ use quorate::matching::Me;
 use quorate::seal::{PrivateKey, PublicKey};
 use quorate::spec::{Fields, HostSelector};
 
-/// The host that seals, and the host that opens.
+/// The keys of the sender and the recipient.
 static KEYS: LazyLock<[PrivateKey; 2]> = LazyLock::new(|| {
     [1, 2].map(|n| {
         let text = format!("x25519-seed:{}", format!("{n:02x}").repeat(32));
@@ -53,7 +54,7 @@ fuzz_target!(|input: (&str, &[u8], u16, u8, &str, &[u8])| {
     exported(text, context, bytes);
 });
 
-/// An export with such a field is not applied, with a reason in one line.
+/// An export with a forged sealed field must not be applied. The reason must fit on one line.
 fn exported(name: &str, lock: &str, bytes: &[u8]) {
     let host = |name| HostName::parse(name).expect("it is a name");
     let mut me = Me::new(host("lb1"));

@@ -1,7 +1,8 @@
-//! Any text is a template or a condition, or is rejected with a reason. Its evaluation ends within
-//! limits, and its values cannot leave their part of a path.
+//! Compiles arbitrary text as a template and as a condition. Invalid text must be rejected with a
+//! reason. Evaluation must stay within its limits, and a value in a path must stay within its
+//! segment.
 //!
-//! The template comes first, then a line `%%`, then the text of another host.
+//! The input is the template, a line `%%`, and the text that another host exports.
 
 #![no_main]
 
@@ -63,7 +64,7 @@ fn bounded(template: &Template, vars: &Vars<'_>) {
     }
 }
 
-/// The bytes of all texts in it.
+/// The total size of all strings in a value, in bytes.
 fn bytes(value: &Value) -> usize {
     match value {
         Value::Str(text) => text.len(),

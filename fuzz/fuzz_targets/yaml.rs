@@ -1,4 +1,5 @@
-//! Any text is a program or has mistakes with places. Reading it twice gives the same result.
+//! Parsing arbitrary text gives either a program or diagnostics with positions. Parsing the text
+//! again gives the same result.
 
 #![no_main]
 
@@ -16,6 +17,6 @@ fuzz_target!(|text: &str| {
     }
     let shown = diag::render("f", text, &found, false);
     assert_eq!(shown.is_empty(), found.is_empty(), "{shown}");
-    assert!(!shown.contains('\u{1b}'), "a text drives the terminal: {shown}");
+    assert!(!shown.contains('\u{1b}'), "control characters in the output: {shown}");
     assert_eq!(yaml::parse(text), (program, found));
 });
