@@ -78,7 +78,9 @@ fn edit_replaces_graph_unless_file_is_invalid() {
     std::fs::remove_file(site.path("f")).unwrap();
     wait_for(5, "the old graph still heals", || site.read("f"));
     site.write("site.yaml", &ONE_FILE.replace("hello", "good bye"));
-    wait_for(5, "the mended file is taken", || site.read("f").filter(|text| text == "good bye"));
+    wait_for(5, "the corrected file is loaded", || {
+        site.read("f").filter(|text| text == "good bye")
+    });
     agent.status_where(5, "the mistake is gone", |one| one["graph"]["error"].is_null());
 }
 
@@ -340,7 +342,8 @@ fn changes_beyond_burst_are_healed_one_at_a_time() {
         wait_for(5, "the file is back", right);
     }
     let took = started.elapsed().as_secs_f64();
-    // The first three changes use the burst. One token a second pays for each of the others.
+    // The first three changes use the burst. Each later change waits for a token, at one token per
+    // second.
     assert!((0.8..5.0).contains(&took), "{took} s");
 }
 
@@ -463,10 +466,10 @@ fn purged_directory_loses_files_that_left_the_graph() {
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
     wait_for(10, "both are made", || site.read("d/a").and(site.read("d/b")));
     std::fs::write(site.path("d/stray"), "").unwrap();
-    wait_for(5, "a stray goes", || site.read("d/stray").is_none().then_some(()));
+    wait_for(5, "an unmanaged file is removed", || site.read("d/stray").is_none().then_some(()));
     let (kept, _) = files.split_at(files.find("  - name: DIR/d/b").unwrap());
     site.write("site.yaml", &format!("{purged}{kept}"));
-    wait_for(5, "what left the graph goes", || site.read("d/b").is_none().then_some(()));
+    wait_for(5, "the undeclared file is removed", || site.read("d/b").is_none().then_some(()));
     assert_eq!(site.read("d/a").as_deref(), Some("a"));
 }
 

@@ -1,4 +1,4 @@
-//! The answers of the built program to command lines, without the library.
+//! Runs the built program and checks its output and exit codes. These tests do not use the library.
 
 use std::path::Path;
 use std::process::{Command, Output};

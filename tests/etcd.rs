@@ -116,7 +116,7 @@ async fn spare_waits_at_desired_size_and_replaces_leaving_voter() {
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     healthy(&[&spare], 3).await;
     assert_eq!(etcds(&fourth.path("state")), [0; 0]);
-    assert!(put(&spare.store, "/quorate/1/kv/a", "1").await, "a volunteer writes like anybody");
+    assert!(put(&spare.store, "/quorate/1/kv/a", "1").await, "a spare can write");
     let [first, second, third] = handles;
     stop(first, StopMode::Leave).await;
     until(&spare, "voter", |s| s.role == Role::Voter).await;
@@ -292,7 +292,8 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
     });
 }
 
-/// The version of etcd decides which of the two is used: see [`EtcdStore::read_many`].
+/// The version of etcd decides whether reads are sequential or batched: see
+/// [`EtcdStore::read_many`].
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_and_batched_reads_return_same_entries() {
     let site = Site::plain("h1");
@@ -384,7 +385,7 @@ async fn endpoint_list_follows_the_voters() {
     let [first, second, third] = handles;
     stop(first, StopMode::Leave).await;
     while listed(&second.store).await != 2 {
-        assert!(Instant::now() < deadline, "who left is still listed");
+        assert!(Instant::now() < deadline, "a host that left is still listed");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stop_all([second, third]).await;

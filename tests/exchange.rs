@@ -41,7 +41,7 @@ mod sealed;
 
 use program::{etcd, ports};
 
-/// Longer than any step here takes on a loaded machine with two cores.
+/// A time limit that is long enough for every step, even on a loaded machine with two cores.
 const LONG: Duration = Duration::from_secs(60);
 
 /// An etcd with one member on loopback.
@@ -78,7 +78,7 @@ impl Etcd {
         self.child.wait().expect("etcd is ours to wait for");
     }
 
-    /// Restarts it, with an empty folder if it should lose its data.
+    /// Restarts etcd. With `emptied`, it loses its data.
     fn again(&mut self, emptied: bool) {
         if emptied {
             std::fs::remove_dir_all(self.folder.path().join("data")).expect("its data");
@@ -305,8 +305,7 @@ async fn thousand(store: &dyn Store, count: usize) {
         let value = Presence::new("i", &number.to_string()).encode();
         txns[0].then.push(Op::Put { key: keys::presence(&me), value, lease: None });
         for txn in txns {
-            // If etcd had to be sent a write again, it reports that the write was not applied.
-            // Ignore that.
+            // Ignore whether the write was applied: after a retry, etcd reports that it was not.
             store.txn(txn).await.expect("etcd answers");
         }
     }
@@ -333,7 +332,7 @@ async fn exports_are_read_once_and_then_only_their_changes() {
     let files = keys::slot_prefix(&ExportTopic::new("default", "file"));
     assert_eq!(store.ranges.load(Ordering::SeqCst), 0, "nothing is read again");
     assert_eq!(store.received_below(&files), 1, "one record");
-    assert_eq!(store.received_below(&keys::publishers_prefix()), 1, "and what closes its set");
+    assert_eq!(store.received_below(&keys::publishers_prefix()), 1, "one publisher key");
     assert_eq!(idle.received_below(&files), 0);
 }
 
@@ -366,7 +365,7 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     let read = store.changed.load(Ordering::SeqCst);
     // The reads may include the host's own presence and key, if they were written around the
     // disconnection.
-    assert!((2..=4).contains(&read), "{read} values, the record and what closes its set");
+    assert!((2..=4).contains(&read), "{read} values for one record and its publisher key");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -546,7 +545,7 @@ fn three_agents_collect_the_files_of_all() {
     wait_for("the files of all", &agents, right);
     eprintln!("{} ms after the start of the first of three", began.elapsed().as_millis());
     let count = |at: &str| std::fs::read_dir(folder.path().join(at)).expect("a folder").count();
-    assert_eq!(names.map(count), [8; 3], "and nothing else");
+    assert_eq!(names.map(count), [8; 3], "there are no other files");
 }
 
 #[test]

@@ -21,12 +21,12 @@ const MEMORY_MAX_KIB: u64 = 256 << 10;
 /// The longest time for an answer on a busy machine, in seconds.
 const ANSWER_MAX: u64 = 30;
 
-/// Something hostile in place of a graph file.
+/// A malicious input that replaces the graph file.
 struct Hostile {
     name: &'static str,
-    /// Creates it at this path.
+    /// Creates the input at this path.
     make: fn(&Path),
-    /// Part of the message about it.
+    /// Part of the expected error message.
     said: &'static str,
 }
 
@@ -62,7 +62,7 @@ fn nested_with(path: &Path, open: &str, close: &str) {
 }
 
 fn sparse(path: &Path) {
-    File::create(path).and_then(|file| file.set_len(200 << 20)).expect("a file of holes");
+    File::create(path).and_then(|file| file.set_len(200 << 20)).expect("a sparse file");
 }
 
 fn link(path: &Path, target: &str) {
@@ -192,7 +192,7 @@ fn is_refused(hostile: &Hostile, output: &Output) {
     assert_eq!(output.status.code(), Some(1), "{name}: {shown}");
     assert!(said.contains("site.yaml") && said.contains(hostile.said), "{name}: {shown}");
     assert!(!said.contains("panicked"), "{name}: {shown}");
-    assert!(said.len() < 200_000, "{name}: {} bytes are said", said.len());
+    assert!(said.len() < 200_000, "{name}: {} bytes of output", said.len());
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN).expect("the kernel counts");
     let kib = u64::try_from(usage.max_rss()).expect("a size");
     println!("{name}: at most {kib} KiB so far");

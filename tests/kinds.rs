@@ -6,8 +6,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::{Site, state_of, wait_for};
 
-/// An exec with a watched command. That command records its number and prints a line for each line
-/// in `pipe`.
+/// An exec with a watched command. That command records its process ID and prints a line for each
+/// line in `pipe`.
 const WATCHING: &str = "\
 graph: g
 resources:
@@ -52,7 +52,7 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     for wanted in 2..5 {
         use std::io::Write;
         pipe.write_all(b"line\n").unwrap();
-        wait_for(5, "the exec runs by a line", || runs(&site, wanted));
+        wait_for(5, "a line triggers the exec", || runs(&site, wanted));
     }
     let first = pid(&site).unwrap();
     site.write("site.yaml", "graph: g\nresources:\n  noop:\n  - name: n\n");
@@ -165,11 +165,11 @@ fn watchfiles_runs_exec_and_archive_follows_its_inputs() {
     };
     wait_for(5, "the archive is made", || archive("old"));
     std::fs::create_dir(site.path("one")).unwrap();
-    wait_for(5, "the exec runs by a path that came", || runs(&site, 2));
+    wait_for(5, "a new path triggers the exec", || runs(&site, 2));
     std::fs::remove_dir(site.path("one")).unwrap();
-    wait_for(5, "the exec runs by a path that went", || runs(&site, 3));
+    wait_for(5, "a removed path triggers the exec", || runs(&site, 3));
     std::fs::create_dir(site.path("several/new")).unwrap();
-    wait_for(5, "the exec runs by what came into a directory", || runs(&site, 4));
+    wait_for(5, "a new directory entry triggers the exec", || runs(&site, 4));
     std::fs::write(site.path("several/deep/f"), "fresh").unwrap();
     wait_for(5, "the archive follows", || archive("fresh"));
 }

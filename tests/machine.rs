@@ -75,7 +75,7 @@ fn temporary_state_is_removed_even_after_a_kill() {
     assert_eq!(temporary(&site).len(), 1);
     let mut next = start();
     wait_for(10, "it is found by its name", status);
-    assert_eq!(temporary(&site).len(), 1, "that of the killed one is gone");
+    assert_eq!(temporary(&site).len(), 1, "the killed agent's directory is removed");
     let pid = nix::unistd::Pid::from_raw(next.id().try_into().unwrap());
     nix::sys::signal::kill(pid, Signal::SIGTERM).unwrap();
     assert!(next.wait().unwrap().success());
@@ -150,7 +150,7 @@ fn mounted_file_is_kept_after_changes_through_other_path() {
     let mut engine = std::fs::File::create(site.path("engine")).unwrap();
     engine.write_all(b"127.0.0.1 localhost\n").unwrap();
     drop(engine);
-    wait_for(10, "it is back, though the directory says nothing", there);
+    wait_for(10, "the line is restored without a directory event", there);
     agent.kill().unwrap();
     agent.wait().unwrap();
 }

@@ -276,7 +276,7 @@ fn map<'a>(
         let key = match events.next().expect("the end of a map") {
             Event::MappingEnd => break,
             Event::Scalar(text, ..) => text.into_owned(),
-            other => panic!("{other:?} is no key"),
+            other => panic!("{other:?} is not a key"),
         };
         let first = events.next().expect("a value");
         let value = node(first, events, anchors);

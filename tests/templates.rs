@@ -54,7 +54,7 @@ const GREEDY: &[&str] = &[
      {% endfor %}",
 ];
 
-/// Exports with about this number of bytes in each.
+/// The fields of an export, each with a size of about `bytes`.
 fn fields(bytes: usize) -> Fields {
     let text = "a".repeat(bytes);
     let list = (0..).take(bytes / 20).map(Value::Int).collect();
@@ -151,7 +151,7 @@ fn grown(letter: char, depth: usize, choices: &mut impl Iterator<Item = usize>) 
 
 /// Evaluates a source within the limits and returns its cost.
 fn evaluate(source: &str, vars: &Vars<'_>) -> Result<(Duration, u64), String> {
-    std::fs::write("/proc/self/clear_refs", "5").expect("it forgets its peak");
+    std::fs::write("/proc/self/clear_refs", "5").expect("the peak memory can be reset");
     let (before, memory) = (processor(), kilobytes("VmRSS"));
     drop(Template::new(source, Scope::Gather).map(|template| template.value(vars)));
     let took = processor() - before;

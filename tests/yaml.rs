@@ -1,4 +1,4 @@
-//! The answers of `check` to graph files, and the graphs of the valid ones.
+//! Tests the output of `check` for graph files, and the graphs that valid files compile to.
 //!
 //! `tests/yaml/NAME.expected` is the answer to `tests/yaml/NAME.yaml`. `QUORATE_BLESS=1` writes the
 //! expected files instead: read their diff before you commit it.
@@ -65,7 +65,7 @@ fn answer(path: &Path) -> String {
         out.push('\n');
     }
     let compiled = compile(&program, &[]).expect("parse found no mistake");
-    writeln!(out, "graph {}", compiled.graph.name).expect("a string takes everything");
+    writeln!(out, "graph {}", compiled.graph.name).expect("writing to a string cannot fail");
     for spec in program.resources.iter().filter(|spec| spec.export.is_some()) {
         writeln!(out, "export {:?} {:?} {:?}", spec.id, spec.export, spec.fields).expect("it does");
     }

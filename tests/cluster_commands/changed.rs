@@ -74,7 +74,7 @@ fn size_rejects_impossible_and_explains_even_numbers() {
 #[test]
 fn size_exits_with_4_after_timeout_and_continues() {
     let hosts = hosts(3, 1);
-    // The agents are known as spares, but do nothing.
+    // Freeze both spares, so that they stay listed but cannot join.
     hosts[1].signal(Signal::SIGSTOP);
     hosts[2].signal(Signal::SIGSTOP);
     let said = hosts[0].cluster(&["size", "3", "--timeout", "1"]);
@@ -95,7 +95,7 @@ fn leave_works_for_own_host_and_for_another_one() {
     assert_eq!(said.code, 0, "{}", said.all());
     assert!(said.out.ends_with(&format!("done: {name} has left\n")), "{}", said.out);
     assert_eq!(hosts[voter].end(), Some(0), "its agent ends");
-    assert!(!hosts[voter].state().join("etcd").exists(), "its data are put aside");
+    assert!(!hosts[voter].state().join("etcd").exists(), "its data is archived");
     let report = hosts[0].until("the spare has taken its place", |report| up(report) == 3);
     assert_eq!(*of(&report, &name), Value::Null);
     let said = hosts[0].cluster(&["leave", "--json"]);
@@ -134,7 +134,7 @@ fn remove_needs_dead_member_or_force_and_a_quorum() {
         said.err
     );
     hosts[follower].kill();
-    hosts[asked].until("it is silent", |report| up(report) == 2);
+    hosts[asked].until("the host is unreachable", |report| up(report) == 2);
     let early = hosts[asked].cluster(&["remove", &name]);
     assert_eq!(early.code, 3, "{}", early.all());
     let shown = hosts[asked].cluster(&["remove", &name, "--force", "--dry-run"]);

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::hosts::{Host, LONG, Said, up};
 
-/// Waits until a condition gives something.
+/// Waits until `look` returns a value.
 fn wait<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {
@@ -124,7 +124,7 @@ async fn impersonate(store: &EtcdStore) {
     assert!(write(vec![delete("x/default/file/h1/own")]).await.expect("its own key").applied);
 }
 
-/// The records that `exports list` shows with this word under AUTH.
+/// Counts the records that `exports list` shows with this value in the AUTH column.
 fn by_auth(host: &Host, auth: &str) -> usize {
     let listed = good(host.ask(&["exports", "list"])).out;
     listed.lines().filter(|line| line.trim_end().ends_with(&format!(" {auth}"))).count()
@@ -145,7 +145,7 @@ fn three() -> (Vec<Host>, String) {
     (hosts.into(), token.trim().to_owned())
 }
 
-/// The policy also applies in the store: it withdraws a right that a host had.
+/// Checks that the store enforces the policy, too: a denied host loses its write permission.
 fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
     let policy = hosts[0].path("policy.yaml");
     std::fs::write(&policy, "rules:\n- deny: {hosts: [h4], kinds: [file]}\n").expect("a file");
@@ -157,7 +157,7 @@ fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
         });
     }
     let late_store = as_host(late, &hosts[0]);
-    wait("the right is taken", || {
+    wait("the permission is revoked", || {
         let own = put("x/default/file/h4/more", b"{}");
         match runtime.block_on(late_store.txn(Txn { when: Vec::new(), then: vec![own] })) {
             Err(StoreError::Refused(why)) if why.contains("permission denied") => Ok(()),
@@ -182,7 +182,7 @@ fn host_cannot_write_records_of_another_with_auth() {
         n => Err(format!("{n} of 3: {}", hosts[1].ask(&["exports", "list"]).all())),
     });
 
-    // So are the keys for sealed fields.
+    // The keys for sealed fields are also published again.
     wait("all keys count again", || {
         let listed = hosts[1].ask(&["host", "list"]).all();
         if listed.matches(" key ").count() == 3 { Ok(()) } else { Err(listed) }
@@ -377,7 +377,7 @@ fn policy_applies_at_once_and_invalid_one_is_rejected() {
 /// The host label of the export with this number.
 const ROLES: [&str; 4] = ["web", "db", "cache", ""];
 
-/// Two hundred exports, and rules that take some of them.
+/// Two hundred exports, and rules that select some of them.
 fn many() -> String {
     let mut text = "resources:\n  file:\n".to_owned();
     for n in 0..200 {

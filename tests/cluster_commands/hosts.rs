@@ -13,7 +13,7 @@ use crate::support::etcd::{etcd, ports};
 use crate::support::writer::Writer;
 use crate::support::{Agent, PROGRAM, host};
 
-/// Longer than anything here takes on a loaded machine with two cores.
+/// A time limit that is long enough for every step, even on a loaded machine with two cores.
 pub(crate) const LONG: Duration = Duration::from_secs(crate::support::LONG);
 /// How often a condition is checked.
 const LOOK: Duration = Duration::from_millis(50);
@@ -115,13 +115,13 @@ impl Host {
         self.start(&words);
     }
 
-    /// Gives it other ports; its agent must not run.
+    /// Assigns new ports to the host. Its agent must be stopped.
     pub(crate) fn moves(&mut self) {
         self.host.client = ports(4);
         self.host.peer = self.client + 1;
     }
 
-    /// Its client URL with certificates.
+    /// Its client URL for TLS.
     pub(crate) fn secured_url(&self) -> String {
         format!("https://127.0.0.1:{}", self.client)
     }
@@ -141,14 +141,14 @@ impl Host {
         self.cluster_by(&etcd(), words)
     }
 
-    /// The same with another etcd.
+    /// Runs `quorate cluster WORDS` on this host with the given etcd program.
     pub(crate) fn cluster_by(&self, etcd: &Path, words: &[&str]) -> Said {
         let mut command = program();
         command.arg("cluster").args(words).arg("--prefix").arg(self.state());
         Said::of(command.env("QUORATE_ETCD", etcd).output().expect("the program starts"))
     }
 
-    /// An etcd that answers no calls at the peer port, as etcd does from 3.6 on.
+    /// Writes an etcd wrapper that answers no API calls on the peer port, like etcd 3.6 and later.
     pub(crate) fn etcd_without_calls(&self) -> PathBuf {
         let file = self.path("etcd-without-calls");
         let text = format!(
@@ -185,7 +185,7 @@ impl Host {
         self.agent.as_ref().expect("an agent").signal(signal);
     }
 
-    /// Waits for the end of the agent; its exit code.
+    /// Waits until the agent exits, and returns its exit code.
     pub(crate) fn end(&mut self) -> Option<i32> {
         self.agent.take().expect("an agent").end(crate::support::LONG).code()
     }
@@ -196,7 +196,7 @@ impl Host {
         self.end()
     }
 
-    /// Ends the agent at once, and with it its etcd.
+    /// Kills the agent, which also ends its etcd.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         self.end();

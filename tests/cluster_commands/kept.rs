@@ -163,7 +163,7 @@ fn snapshots_are_checked_and_the_last_five_kept() {
     assert_eq!(refused.code, 3, "{}", refused.all());
     assert!(refused.err.contains("not a complete snapshot"), "{}", refused.err);
     for _ in 0..6 {
-        // File names contain seconds.
+        // Wait for the next second, because snapshot names contain the time in seconds.
         std::thread::sleep(std::time::Duration::from_millis(1100));
         assert_eq!(hosts[0].cluster(&["snapshot", "save"]).code, 0);
     }
@@ -172,7 +172,7 @@ fn snapshots_are_checked_and_the_last_five_kept() {
     let asked: Vec<_> = kept.iter().filter(|one| one["why"] == "asked").collect();
     assert_eq!(asked.len(), 5, "{listed}");
     assert!(asked.iter().all(|one| one["whole"] == true), "{listed}");
-    assert!(damaged.exists(), "it takes no place of those that were asked for");
+    assert!(damaged.exists(), "a damaged snapshot does not count towards the limit");
 }
 
 #[test]

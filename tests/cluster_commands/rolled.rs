@@ -29,7 +29,7 @@ fn roll_restarts_each_agent_once_and_leader_last() {
         let started = |report: &Value| of(report, &host.name)["agent"]["started"].as_u64();
         assert!(started(&report) > started(&before), "{} is not new: {report}", host.name);
         assert_eq!(of(&report, &host.name)["agent"]["pid"].as_i64(), Some(i64::from(pid)));
-        assert_eq!(host.pid(), pid, "the process is the same for who watches over it");
+        assert_eq!(host.pid(), pid, "a supervisor sees the same process");
     }
 }
 
@@ -42,7 +42,7 @@ fn roll_of_single_voter_needs_allow_gap() {
     let dry = hosts[0].cluster(&["roll", "--allow-gap", "--dry-run"]);
     assert_eq!(dry.out, "would restart: h1\n", "{}", dry.all());
     let before = hosts[0].cluster(&["status", "--json"]).json();
-    // Two starts of an agent are distinguished by their second.
+    // Wait for the next second, because start times have a resolution of one second.
     std::thread::sleep(Duration::from_secs(1));
     let said = hosts[0].cluster(&["roll", "--allow-gap", "--pause", "0"]);
     assert_eq!(said.code, 0, "{}", said.all());

@@ -31,7 +31,7 @@ fn good(said: &Said) {
     assert_eq!(said.code, 0, "{}", said.all());
 }
 
-/// With the CA that the first host made, and authentication in the store.
+/// The cluster uses the CA of its first host, and etcd authentication is enabled.
 #[test]
 fn cluster_with_own_authority_recovers() {
     let mut hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -70,7 +70,7 @@ fn cluster_with_own_authority_recovers() {
     assert!(asks.out.starts_with("etcd authentication enabled"), "{}", asks.all());
 }
 
-/// With certificates from elsewhere. A stopped host cannot know where they are.
+/// The cluster uses external certificates. A stopped host does not know their paths.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
@@ -107,7 +107,7 @@ fn cluster_with_certificate_files_recovers() {
     assert_eq!(alone(&hosts[0], 2)["cluster"]["uuid"], uuid);
 }
 
-/// No member finds another one.
+/// After the change, no member can reach any other.
 #[test]
 fn cluster_recovers_after_all_addresses_changed() {
     let mut hosts = hosts(3, 3);
@@ -134,7 +134,11 @@ fn cluster_recovers_after_all_addresses_changed() {
         assert_eq!(report["cluster"]["uuid"], uuid);
         let listed = report.to_string();
         for host in &hosts {
-            assert!(listed.contains(&host.client_url()), "{} is where it was: {report}", host.name);
+            assert!(
+                listed.contains(&host.client_url()),
+                "{} kept its old address: {report}",
+                host.name
+            );
         }
     }
 }

@@ -20,7 +20,7 @@ fn files(n: usize) -> String {
             "  - name: f{at}\n    path: DIR/target/f{at}\n    mode: '0644'\n    content: \
              \"{line}\\n\"\n"
         )
-        .expect("a string takes everything");
+        .expect("writing to a string cannot fail");
     }
     text
 }
@@ -35,8 +35,9 @@ fn at_rest(site: &Site, n: usize) -> Agent {
         status["converged"] == json!(true) && all.is_some_and(|all| all.len() == n)
     });
     let mut before = None;
-    wait_for(60, "the agent comes to rest", || {
-        // Ten looks a second. Whatever wakes the process more rarely is no load.
+    wait_for(60, "the agent becomes idle", || {
+        // The agent counts as idle after 100 ms without a wake-up. Rarer wake-ups cause no real
+        // load.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
         (std::mem::replace(&mut before, now) == now).then_some(())
@@ -131,8 +132,8 @@ fn file_needs_at_most_five_system_calls() {
         return;
     }
     let (few, many) = (calls(100), calls(400));
-    // The first run opens the directory, looks, opens, reads the mode and renames. The second one
-    // opens the directory, looks and opens.
+    // For each file, the first run opens the directory, checks the file, opens it, reads its mode
+    // and renames it. The second run needs only the first three calls.
     for (phase, most, at) in [("apply", 5.2, 0), ("again", 3.2, 1)] {
         let each = (many[at] as f64 - few[at] as f64) / 300.0;
         assert!(each <= most, "{phase}: {each:.1} a file ({} then {})", few[at], many[at]);
@@ -164,7 +165,7 @@ fn durable_agent_syncs_file_system_once() {
     let edit = "graph: durable\nresources:\n  file:\n  - name: DIR/one/f0\n    content: new\n";
     for (flags, graph, calls) in [
         (&[][..], None, 0),
-        // The agent that wrote the unchanged files may not have waited for the disk.
+        // Unchanged files are synced too, because an earlier agent may not have synced them.
         (&["--durable"], None, 1),
         (&["--durable"], Some(edit), 1),
         (&["--durable", "--noop"], None, 0),

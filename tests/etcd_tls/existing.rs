@@ -39,7 +39,7 @@ async fn existing(authority: &Authority, until: i32) -> Existing {
         .expect("etcd starts");
     let found = Existing { _child: child, site };
     for _ in 0..100 {
-        // Any certificate is good enough here: this only waits.
+        // Accept any certificate, because this call only waits for etcd to start.
         if control(&found, authority, &["get", "x", "--insecure-skip-tls-verify"]).await.0 {
             return found;
         }
@@ -98,7 +98,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
     let first = started(config(password("sesame\n"))).await;
     until(&first, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
     assert!(put(&first.store, "/quorate/1/kv/a", "1").await);
-    assert!(!put(&first.store, "/elsewhere", "1").await, "the role does not reach there");
+    assert!(!put(&first.store, "/elsewhere", "1").await, "the role does not cover this key");
 
     // A second client finds the record of the first.
     let other = Site::new("h2");

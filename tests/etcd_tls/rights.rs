@@ -51,7 +51,7 @@ async fn ca_key_goes_only_to_the_recorded_member() {
     let state = third.path("state");
     until_true("h3 has the key", || state.join("tls/authority.key").exists()).await;
     stop_all([three]).await;
-    // Its member is still listed.
+    // h3 has stopped, but is still listed as a member.
     let port = first.client + 2;
     let said = post(port, "/1/authority", r#"{"host":"h3"}"#, &state, true).await;
     assert!(said.contains("PRIVATE KEY"), "{said}");
@@ -122,7 +122,7 @@ async fn decommissioned_host_gets_no_certificate_and_loses_vote() {
     healthy(&[&one, &two, &three], 3).await;
     assert!(put(&one.store, "/quorate/1/h/h2", r#"{"v":1,"decommissioned":true}"#).await);
     until(&two, "out", |status| status.role == Role::Volunteer).await;
-    until(&four, "in its place", |status| status.role == Role::Voter).await;
+    until(&four, "h4 replaces h2", |status| status.role == Role::Voter).await;
     healthy(&[&one, &three, &four], 3).await;
     let asked = request("h2", &["h2"], false);
     let said = post(first.client + 2, "/1/certificate", &asked, &second.path("state"), true).await;
@@ -139,7 +139,8 @@ async fn label_decides_who_votes() {
     let (fourth, four) = joined((&first, &one), "h4", false).await;
     healthy(&[&one, &three, &four], 3).await;
     until(&two, "spare", |status| status.role == Role::Volunteer).await;
-    // A host that is no member does not need the CA key. It gets the key when it is a member again.
+    // A host that is not a member does not need the CA key. It gets the key when it is a member
+    // again.
     let key = fourth.path("state/tls/authority.key");
     until_true("h4 has the key", || key.exists()).await;
     let may_vote = async |host: &str, may: &str| {

@@ -1,5 +1,5 @@
-//! The table "Control who can write" in the book, cell by cell: with `http://`, with `https://`,
-//! and after `auth enable`. The requests come from etcd's own tool.
+//! Tests the table "Control who can write" in the book, cell by cell: with `http://`, with
+//! `https://`, and after `auth enable`. The requests come from etcd's own tool.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::support::in_process::{Site, etcdctl, healthy, post, put, started, sto
 #[derive(Clone, Copy)]
 enum Deed {
     Read,
-    /// An export in the name of the own host.
+    /// An export in the sender's own name.
     Export,
     /// An export in the name of another host.
     ExportAsOther,
@@ -26,7 +26,8 @@ enum Deed {
     /// Labels and decommissioning, which decide who votes.
     DecideWhoVotes,
     ChangeMembers,
-    /// The record that names a host's member, on which access to the CA key depends.
+    /// A write to the record that links a host to its member. This record grants access to the CA
+    /// key.
     IssueCertificates,
 }
 
@@ -56,8 +57,8 @@ impl Deed {
     }
 }
 
-/// Whether the etcd of `server` allows it. The member to change does not exist, so that answer
-/// counts as allowed.
+/// Whether the etcd of `server` allows the request. Member changes name a member that does not
+/// exist, so "member not found" counts as allowed.
 async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
     let mut words = vec![format!("--endpoints={}", server.client_url())];
     let files = match who {
@@ -86,7 +87,7 @@ async fn row(server: &Site, who: Who<'_>) -> Vec<bool> {
         Deed::ChangeMembers,
         Deed::IssueCertificates,
     ];
-    // A rejected request lasts until etcdctl gives up.
+    // Send the requests in parallel, because a rejected one lasts until etcdctl gives up.
     futures_util::future::join_all(deeds.map(|deed| may(server, who, deed))).await
 }
 

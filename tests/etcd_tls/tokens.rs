@@ -214,7 +214,7 @@ async fn token_file_must_be_private() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_host_waits_for_seed_that_is_not_up_yet() {
-    // The first host has run before, so there is a token.
+    // Run the first host once to create a token.
     let (first, handle) = founder().await;
     let made = token(&handle, HOUR, 1).await;
     stop_all([handle]).await;

@@ -40,10 +40,10 @@ fn first_export_adds_its_edge_and_refreshes_once() {
          [\"exec[served]\"]\n  notify: [\"exec[served]\"]\n",
     );
     rests(&site);
-    assert_eq!(text(&site, "served"), "", "alone it has nothing to do");
+    assert_eq!(text(&site, "served"), "", "the exec does not run without exports");
     let _web1 = site.web1(&["a"], &[]);
     holds(&site, "served", "served\n");
-    assert_eq!(text(&site, "a"), "a\n", "and runs after the file");
+    assert_eq!(text(&site, "a"), "a\n", "the exec runs after the file");
     rests(&site);
     assert_eq!(text(&site, "served"), "served\n", "once");
 }
@@ -98,7 +98,7 @@ fn export_is_published_after_the_resources_before_it() {
     std::fs::create_dir(folder.join("web")).expect("a folder");
     let web1 = Agent::start(folder, &site.etcd, "web1", web);
     holds(&site, "now", "n");
-    assert_eq!(text(&site, "cert"), "", "what makes it has failed so far");
+    assert_eq!(text(&site, "cert"), "", "its predecessor has not succeeded yet");
     assert_eq!(site.status("web1", "exports"), 1);
     std::fs::write(folder.join("go"), "").expect("a file");
     holds(&site, "cert", "c");
@@ -110,7 +110,7 @@ fn export_is_published_after_the_resources_before_it() {
         let failed = site.status("web1", "resources");
         failed.as_array().is_some_and(|all| all.iter().any(|one| one["state"] == "failed"))
     });
-    wait_for("what is published stays", &[], || site.status("web1", "exports") == 2);
+    wait_for("the export stays published", &[], || site.status("web1", "exports") == 2);
     rests(&site);
     assert_eq!(site.status("lb1", "collected"), 2);
 }
@@ -131,7 +131,7 @@ fn purge_after_start_waits_until_all_exports_are_known() {
     std::fs::write(&stranger, "").expect("a file");
     site.etcd.kill();
     site.lb1 = Agent::start(&folder, &site.etcd, "lb1", graph);
-    wait_for("the directory was looked at", std::slice::from_ref(&site.lb1), || {
+    wait_for("the directory was checked", std::slice::from_ref(&site.lb1), || {
         let all = site.status("lb1", "resources");
         let ours =
             |one: &serde_json::Value| one["id"].as_str().is_some_and(|id| id.ends_with("here/]"));
@@ -139,7 +139,9 @@ fn purge_after_start_waits_until_all_exports_are_known() {
     });
     assert!(stranger.exists() && written() == before, "{}", site.lb1.log());
     site.etcd.again(false);
-    wait_for("the stranger goes", std::slice::from_ref(&site.lb1), || !stranger.exists());
+    wait_for("the unmanaged file is removed", std::slice::from_ref(&site.lb1), || {
+        !stranger.exists()
+    });
     assert_eq!(written(), before, "{}", site.lb1.log());
 }
 
@@ -224,7 +226,7 @@ fn withdrawn_file_is_removed_by_the_next_run() {
     site.lb1 = Agent::start(&folder, &site.etcd, "lb1", graph);
     let lb1 = std::slice::from_ref(&site.lb1);
     wait_for("both go", lb1, || !here.join("a").exists() && !here.join("d").exists());
-    wait_for("and are forgotten", lb1, || site.status("lb1", "collected") == 1);
+    wait_for("both are forgotten", lb1, || site.status("lb1", "collected") == 1);
     rests(&site);
     std::fs::write(here.join("a"), "mine\n").expect("a file");
     end(&mut site.lb1, Signal::SIGTERM);

@@ -174,7 +174,7 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
     site.lists(&["a", "b", "c"]);
     drop(third);
     assert_eq!(site.keys(), before, "nothing was written");
-    assert_eq!(site.received(), [1, 2], "only the third host was heard of");
+    assert_eq!(site.received(), [1, 2], "only the third host caused events");
     assert_eq!(site.generation(), generation + 1, "one graph, for the third host");
 }
 
@@ -193,7 +193,7 @@ fn noop_run_writes_nothing_and_logs_what_it_would() {
     let site = Site::new();
     site.ran(&["a", "b"]);
     let before = site.keys();
-    assert_eq!(before.len(), 4, "two records, what closes them and the presence: {before:?}");
+    assert_eq!(before.len(), 4, "two records, the publisher key and the presence: {before:?}");
     let looks = [site.web1(&[], &["--noop"])];
     wait_for("the withdrawal in the log", &looks, || {
         looks[0].log().contains("would withdraw 2 exports")
@@ -224,7 +224,7 @@ fn second_agent_with_same_host_name_publishes_nothing() {
             exporter(site.etcd.store(), &folder, "web1", &[published("file", "other", "1")]);
         let mut views = second.published.clone();
         let refused = timeout(LONG, views.wait_for(|view| !view.messages.is_empty())).await;
-        assert!(refused.is_ok_and(|refused| refused.is_ok()), "it says so");
+        assert!(refused.is_ok_and(|refused| refused.is_ok()), "the conflict is reported");
         second
     });
     let view = second.published.borrow().clone();
@@ -251,5 +251,5 @@ fn host_that_leaves_withdraws_its_exports_at_once() {
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).expect("it is ours");
     let left = Instant::now();
     site.lists(&[]);
-    assert!(left.elapsed() < TTL / 3, "{:?}, not when its lease ends", left.elapsed());
+    assert!(left.elapsed() < TTL / 3, "the withdrawal took {:?}", left.elapsed());
 }

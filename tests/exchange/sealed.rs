@@ -172,7 +172,7 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
     assert!(record(&etcd).expect("it is there").revision > before.revision);
 
     std::fs::write(folder.join("web1.yaml"), exporting("another")).expect("an edit");
-    wait_for("an edit comes over", &agents, || is("lb1", "another") && is("lb2", "another"));
+    wait_for("an edit arrives", &agents, || is("lb1", "another") && is("lb2", "another"));
 }
 
 #[test]

@@ -95,12 +95,12 @@ fn disconnected_client_keeps_files_and_collects_afterwards() {
         wait_with(seconds, what, is)
     };
     collected("one", LONG);
-    // The only host that it knows stops answering.
+    // The only host that the client knows stops answering.
     seed.signal_etcd(Signal::SIGSTOP);
     std::thread::sleep(Duration::from_secs(6));
     fs::remove_file(host.folder().join("own")).unwrap();
     wait_with(5, || format!("the file is back\n{}", client.log()), || read("own"));
-    assert_eq!(read("got/x").as_deref().map(str::trim), Some("one"), "what was collected stays");
+    assert_eq!(read("got/x").as_deref().map(str::trim), Some("one"), "collected files stay");
     seed.signal_etcd(Signal::SIGCONT);
     let healed = std::time::Instant::now();
     export("two");

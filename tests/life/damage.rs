@@ -1,4 +1,4 @@
-//! Members whose data is missing, truncated, overwritten, or that of another member.
+//! Members whose data is missing, truncated, overwritten, or copied from another member.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -65,7 +65,7 @@ fn member_rejoins_after_its_data_was_deleted() {
     });
 }
 
-/// Without its data, it would vote as if it had never seen a write.
+/// The member must rejoin: without its data, it would vote as if it had never seen a write.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();

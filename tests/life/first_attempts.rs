@@ -230,7 +230,7 @@ fn three_commands_create_a_cluster_with_unique_names() {
         })
         .collect();
     for (host, agent) in hosts.iter().zip(&agents) {
-        // The kit expects the state directory under a fixed name.
+        // The test support code expects the state directory under a fixed name.
         let made: PathBuf = wait_with(
             LONG,
             || agent.log(),

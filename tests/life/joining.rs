@@ -11,7 +11,7 @@ use crate::support::host::{Host, WITH_FAULTS, healthy, insist};
 use crate::support::writer::Writer;
 use crate::support::{Agent, LONG, PROGRAM, wait_with};
 
-/// Killed at each of its steps, and started again.
+/// The joining host is killed at each of its steps, and started again.
 #[test]
 fn joining_host_killed_at_any_step_joins_at_next_start() {
     let seed = Host::new("h1");
@@ -102,7 +102,7 @@ fn joining_host_that_never_answers_blocks_no_other() {
     });
 }
 
-/// Its etcd runs only a tenth of the time.
+/// The etcd of the joining host runs only a tenth of the time.
 #[test]
 fn joining_host_that_answers_slowly_blocks_no_other() {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
@@ -144,7 +144,7 @@ fn joining_host_with_wrong_address_blocks_no_other() {
     });
 }
 
-/// The flags with this beginning of the etcd that runs on a host's data.
+/// The flags of the host's running etcd that begin with `start`.
 fn flags(host: &Host, start: &str) -> Vec<String> {
     let arguments = host.etcds().into_iter().map(|pid| format!("/proc/{pid}/cmdline"));
     let arguments: Vec<Vec<u8>> = arguments.flat_map(std::fs::read).collect();
@@ -165,7 +165,7 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // If the list of members has changed since its etcd started, the agent starts it again.
+    // If the member list has changed since etcd started, the agent restarts etcd.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();

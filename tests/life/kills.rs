@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use crate::support::host::{Host, healthy, insist, numbers};
 use crate::support::{Agent, LONG, wait_with};
 
-/// What happens when the kill comes.
+/// The operation that the kill interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum During {
     Founding,
@@ -20,7 +20,7 @@ enum During {
     Leaving,
 }
 
-/// Which host is killed, during what, and how long after its beginning.
+/// The host to kill, the operation to interrupt, and the delay after the operation starts.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     during: During,
@@ -90,7 +90,7 @@ impl Site {
     fn goes(&mut self, moment: Moment) {
         let victim = if moment.decider { self.decider() } else { 2 };
         match moment.during {
-            During::Founding => unreachable!("that is done by a host of its own"),
+            During::Founding => unreachable!("a separate host tests cluster creation"),
             During::Joining => {
                 assert_eq!(self.agents[2].stop(Signal::SIGINT, LONG).0, 0);
                 self.agents[2] = self.hosts[2].again(&self.hosts[0]);
@@ -102,7 +102,7 @@ impl Site {
             kill(&self.hosts[victim], &mut self.agents[victim]);
         }
         if moment.during == During::Leaving {
-            // Without the controller, this can take longer.
+            // Leaving can take longer if the controller was killed.
             if victim != 2 {
                 let code = self.agents[2].exit_code(LONG);
                 assert_eq!(code, 0, "{}", self.agents[2].log());

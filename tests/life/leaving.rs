@@ -31,7 +31,7 @@ fn quorate(host: &Host, words: &[&str]) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-/// Waits until all hosts are members, or as many as have a place.
+/// Waits until the cluster has as many members as its size allows.
 fn formed(agents: &[Agent]) {
     // A fourth voter would not increase the failure tolerance.
     let size = if agents.len() == 4 { 3 } else { agents.len() };

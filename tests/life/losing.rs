@@ -59,7 +59,8 @@ fn dead_voter_keeps_its_place_without_a_spare() {
         voters(s) == 2 && s["cluster"]["quorum"] == true && s["role"] == "voter"
     };
     agents[0].until(LONG, dead);
-    // Longer than the lease of its name, which also has to end before it counts as dead.
+    // Wait longer than the lease of the host name. A voter counts as dead only after this lease
+    // expires.
     wait_with(LONG, String::new, || {
         (killed.elapsed() > Duration::from_secs(10 + REPLACED)).then_some(())
     });
@@ -106,7 +107,7 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
         count == 3 && voters(s) == 3
     });
     println!("both are out {:?} after they were killed", killed.elapsed());
-    // The lease of a name can end up to 21 s after its host if the leader of etcd changes
+    // The lease of a name can end up to 21 s after its host died, if the leader of etcd changes
     // meanwhile.
     assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
     agents[3] = start(3);

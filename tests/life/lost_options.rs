@@ -27,7 +27,7 @@ resources:
 const AT_ONCE: usize = 12;
 /// Number of runs without `QUORATE_OPTIONS`.
 const USUAL: usize = 12;
-/// Seconds in which an agent decides which files to purge.
+/// How many seconds an agent gets to decide which files to purge.
 const DECIDES: &str = "9";
 
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,8 @@ enum Wrong {
     Empty(String),
     Changed(String),
     Added(String, Option<&'static str>),
-    /// As after the loss of a service's environment file: its state directory stays.
+    /// All options are missing, as if the service lost its environment file. The state directory is
+    /// unchanged.
     AllMissing,
 }
 
@@ -57,8 +58,8 @@ struct Site {
 }
 
 impl Site {
-    /// A host that has everything and was stopped. Its collect rules are in the graph or, if
-    /// `apart`, in a file of their own.
+    /// A host that has applied all its files and was then stopped. Its collect rules are in the
+    /// graph or, if `apart`, in a file of their own.
     fn new(state: State, apart: bool) -> Site {
         let host = Host::new("h1");
         let fill = |text: &str| text.replace("DIR", &host.folder().display().to_string());
@@ -137,7 +138,7 @@ fn export(host: &Host) -> String {
     path.display().to_string()
 }
 
-/// The options, with what is wrong with them. The graph stays at the end.
+/// Applies the mistake `wrong` to the options. The graph stays the last argument.
 fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let graph = words.len() - 2;
     let (options, graph) = words.split_at(graph);
@@ -145,7 +146,7 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // The machine has the same name.
+        // Keep the host name, because the machine would still have it.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);
@@ -201,7 +202,7 @@ fn wrongs(words: &[String]) -> Vec<Wrong> {
 #[test]
 fn wrong_options_never_delete_files() {
     let runs = numbers("QUORATE_OPTIONS", || {
-        // All three states, and different options each.
+        // This stride covers all three states, each with different options.
         (0..USUAL).map(|n| n * 31).collect()
     });
     let next = AtomicUsize::new(0);

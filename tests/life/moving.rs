@@ -66,8 +66,8 @@ fn member_is_listed_at_its_new_address_after_a_move() {
     assert!(written.gap < Duration::from_secs(2), "{written:?}");
 }
 
-/// All other hosts have moved, so its etcd cannot reach them. They also answer more slowly than the
-/// start waits for them.
+/// All other hosts have moved, so the removed member's etcd cannot reach them. Their answers also
+/// arrive after the starting agent has stopped waiting.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();
@@ -100,8 +100,8 @@ fn member_removed_while_away_rejoins_in_same_process() {
     healthy(&agents.iter().collect::<Vec<_>>(), 3);
 }
 
-/// Between the versions at `QUORATE_ETCD` and `QUORATE_ETCD_NEXT`. Without the second variable,
-/// every member restarts with the same version.
+/// Upgrades from `QUORATE_ETCD` to `QUORATE_ETCD_NEXT`. Without the second variable, every member
+/// restarts with the same version.
 #[test]
 fn rolling_etcd_upgrade_loses_no_write() {
     let next = std::env::var_os("QUORATE_ETCD_NEXT").map_or_else(etcd, PathBuf::from);

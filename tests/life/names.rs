@@ -155,7 +155,7 @@ fn wiped_seed_is_reported_within_3_seconds() {
         all.iter().map(|m| m["id"].clone()).collect::<Vec<_>>()
     };
     let new = members(&first);
-    assert!(members(&second).iter().all(|id| !new.contains(id)), "one list has both");
+    assert!(members(&second).iter().all(|id| !new.contains(id)), "the two clusters share a member");
     writer.end();
 }
 

@@ -80,7 +80,7 @@ fn left_over(hosts: &[Host]) -> Result<(), String> {
     })
 }
 
-/// Plays one pair. Returns the time from the last kill until there are five voters and no
+/// Tests one pair. Returns the time from the last kill until there are five voters and no
 /// leftovers.
 fn play(joiner: &str, decider: &str) -> Duration {
     let hosts = ["h1", "h2", "h3", "h4", "h5"].map(Host::new);
@@ -95,7 +95,8 @@ fn play(joiner: &str, decider: &str) -> Duration {
         let heir = ["h1", "h2"].into_iter().find(|host| status["cluster"]["leader"] != *host);
         let mut command = Command::new(PROGRAM);
         command.args(["cluster", "move-leader", heir.expect("one of two"), "--prefix"]);
-        // The answer can get lost if the new leader dies, too: it does so as soon as it decides.
+        // Ignore the answer. It can get lost, because the new leader also dies at its first
+        // decision.
         command.arg(hosts[2].state()).output().expect("the program runs");
     }
     agents.push(start(&hosts[3], seed(3), Some(joiner.to_owned())));

@@ -115,7 +115,8 @@ fn contradicting_and_incomplete_flags_are_rejected() {
     }
     let mut words = host.words(&[]);
     words.insert(0, "--no-server".into());
-    // The command line parser rejects it, so the flag is named in the line below.
+    // The command line parser rejects this start, and names the flag in the next line of its
+    // message.
     host.refused(&words, 2, "the following required arguments were not provided:");
     assert!(!host.state().exists());
 }
@@ -155,7 +156,7 @@ fn port_in_use_is_rejected_with_its_owner() {
     assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
 }
 
-/// Both for a new host and for a member.
+/// Covers both a new host and an existing member.
 #[test]
 fn metrics_port_in_use_is_rejected_before_state_changes() {
     let host = Host::new("h1");
@@ -236,7 +237,7 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
         );
         host.refused(&host.words(&[]), 3, &sentence);
     }
-    // The identity moves with the directory: the whole state was exchanged.
+    // Swap the whole state directory, including the identity.
     fs::rename(&mine, one.folder().join("mine")).unwrap();
     fs::rename(&theirs, &mine).unwrap();
     let sentence = format!(

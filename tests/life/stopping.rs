@@ -58,7 +58,8 @@ fn every_role_leaves_within_3_seconds() {
     assert!(written.gap < Duration::from_secs(2), "{written:?}");
     in_time("the last", rest.stop(Signal::SIGINT, LONG), 0, 3);
     assert_eq!(last.identity("phase"), "member");
-    // With their old commands, in any order: a host that left remembers its cluster.
+    // Restart the hosts with their old commands. The order does not matter, because a host that
+    // left remembers its cluster.
     let again = |host: &Host| host.again(&hosts[0]);
     let back = [again(gone), again(led), again(last)];
     healthy(&back.each_ref(), 3);
@@ -82,8 +83,8 @@ fn writes_continue_after_first_host_leaves() {
     assert_eq!(phases, ["none", "none", "member"]);
 }
 
-/// Agents look at a new cluster only after a few seconds. Until then, the first host knows no
-/// other.
+/// Agents first poll a new cluster after a few seconds. Until then, the first host does not know
+/// about the other hosts.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -94,7 +95,7 @@ fn host_that_leaves_at_once_releases_its_name() {
         let seen = runtime.block_on(async { store(host).range(&key).await }).expect("an answer");
         seen.entries.into_iter().next().map(|entry| entry.value)
     };
-    // Read from the store, since a request to an agent makes it look at the cluster.
+    // Read from the store, since a request to an agent makes it poll the cluster.
     wait_with(
         LONG,
         || "three voters".into(),
@@ -106,7 +107,7 @@ fn host_that_leaves_at_once_releases_its_name() {
     );
     in_time("the founder", agents[0].stop(Signal::SIGINT, LONG), 0, 3);
     assert_eq!(hosts[0].identity("phase"), "none");
-    assert_eq!(read(&hosts[1], PerHost::Host.of("h1")), None, "its name is taken still");
+    assert_eq!(read(&hosts[1], PerHost::Host.of("h1")), None, "its name is still taken");
     assert!(read(&hosts[1], PerHost::Host.of("h2")).is_some());
 }
 
@@ -197,7 +198,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(slowest < Duration::from_secs(1), "{slowest:?}");
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
-    // If etcd is killed between its log and its first entry, the log can never elect a leader.
+    // If etcd is killed after creating its log but before writing the first entry, the log can
+    // never elect a leader.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }
@@ -253,7 +255,7 @@ fn etcd_survives_ctrl_c_until_leadership_has_moved() {
     assert!(others[0].try_status().is_some_and(|s| voters(&s) == 2));
 }
 
-/// Only debug builds read the variable.
+/// Only debug builds read `QUORATE_FAULT`.
 #[test]
 fn agent_names_a_crashed_task_and_shuts_down() {
     let host = Host::new("h1");

@@ -40,12 +40,12 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// How its etcd has ended, until the agent has received that event.
     pub(crate) child_ended: Option<Cause>,
-    /// The name claim at the time of its offer.
+    /// The name claim that the agent held when it offered to become a member.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
     ladder: Option<Leave>,
-    /// When it decided to leave, and whether the plan predicted that it would.
+    /// When the agent decided to leave, and whether its plan predicted that it would leave.
     plan: Option<(u64, bool)>,
     /// Whether there were no recent faults when it was asked to stop.
     pub(crate) calm: bool,
@@ -171,7 +171,7 @@ impl World {
         Some(Event::Done)
     }
 
-    /// The event for the end of its etcd.
+    /// The event that reports the exit of the host's etcd.
     fn end(&self, i: usize, cause: Cause) -> Event {
         let host = &self.hosts[i];
         let voters = self.etcd.voters();
@@ -346,7 +346,8 @@ impl World {
         }
     }
 
-    /// Checks for an order, and whether the offer is still valid.
+    /// Checks whether the controller has nominated this host, and whether its offer to join is
+    /// still valid.
     fn follow_orders(&mut self, i: usize, agent: &mut Agent) {
         if agent.membership.awaits_claim() && agent.claim != agent.held {
             self.tell(i, agent, Event::Claim);
@@ -523,7 +524,7 @@ impl World {
         let left = self.hosts[i].folder.phase == Phase::None;
         if left != goes {
             let name = self.hosts[i].name.clone();
-            self.blame(format!("{name} was to leave: {goes}, and has left: {left}"));
+            self.blame(format!("{name}: planned to leave: {goes}, actually left: {left}"));
         }
     }
 

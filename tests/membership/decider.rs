@@ -1,6 +1,6 @@
-//! The controller of the simulation: reads the cluster, claims it, decides and gives orders,
-//! sometimes slowly. It sees only what a real one sees, and the test compares its changes with the
-//! true state.
+//! The simulated controller. It reads the cluster state, claims the controller role and changes the
+//! membership, sometimes slowly. It has only the information that a real controller has. The test
+//! compares its changes with the true state.
 
 use std::time::Duration;
 
@@ -280,7 +280,7 @@ impl World {
     fn judge_claim(&mut self, fence: LeaderClaim) {
         let newest = self.etcd.get(&keys::controller()).map(|e| e.revision);
         if newest.is_none_or(|newest| newest != fence.revision) {
-            self.blame("a decider whose claim is gone has changed something".into());
+            self.blame("a controller made a change after losing its claim".into());
         }
     }
 

@@ -79,8 +79,8 @@ pub(crate) struct Host {
     /// Hosts in the same group can reach each other.
     pub(crate) group: u64,
     back_at: u64,
-    /// The last time when the leader could reach its etcd for long enough that no check could miss
-    /// it.
+    /// The last time when the leader could reach this host's etcd. Contacts that are short enough
+    /// for a health check to miss do not count.
     pub(crate) reached_at: u64,
     reached_since: Option<u64>,
     /// Until this time, its etcd does not become ready as a new member.
@@ -447,7 +447,7 @@ impl World {
                 }
             }
             4 => {
-                self.note(format_args!("{name}: new members of it are lame"));
+                self.note(format_args!("{name}: its new etcd members hang"));
                 self.hosts[i].lame_until = self.now + while_away;
             }
             5 | 6 => {
@@ -570,7 +570,7 @@ impl World {
         all.sort_unstable();
         check(listed == all, format!("the list of endpoints is {listed:?} of {all:?}"))?;
         let left = self.etcd.range(&PerHost::Leave.all()).len();
-        check(left == 0, format!("{left} wishes to leave are left"))?;
+        check(left == 0, format!("{left} leave requests remain"))?;
         for host in &self.hosts {
             let agent = host.agent.as_ref().ok_or(format!("{} has no agent", host.name))?;
             let member = host.child.as_ref().and_then(|c| c.member);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{PROGRAM, Site, wait_for};
 
-/// Two exports. One has a name that is also a pattern, which a file in the folder matches.
+/// Two exports. The name of one is also a shell glob that matches a file in the folder.
 const EXPORTS: &str = "\
 graph: site
 resources:
@@ -45,7 +45,7 @@ complete -C "$argv" | string replace -r "\t.*" ""
 true
 "#;
 
-/// A host with the folder of its agent, where `quorate` is a command.
+/// A test folder for an agent. Its shells can run `quorate` as a command.
 struct Desk(Site);
 
 impl Desk {

@@ -109,7 +109,7 @@ fn graph_output_is_deterministic_in_every_format() {
         assert_eq!(output.status.code(), Some(0), "{format}: {}", stderr(&output));
         assert!(stdout(&output).starts_with(start), "{format}: {}", stdout(&output));
         assert_eq!(stdout(&output), stdout(&quorate(&["graph", &file, "--format", format])));
-        assert!(stdout(&output).contains("/out"), "{format} lacks what is exported only");
+        assert!(stdout(&output).contains("/out"), "{format} lacks the export-only resource");
     }
 }
 
@@ -273,7 +273,7 @@ fn text_log_omits_run_fields() {
     assert!(!agent.log().contains("run{"), "{}", agent.log());
 }
 
-/// The answer to these bytes. The address comes from the log.
+/// Sends a request to the metrics address in the log, and returns the response.
 fn ask_metrics(log: &str, request: &[u8]) -> String {
     let at = log.split_once("metrics on http://").and_then(|(_, rest)| rest.split_once('/'));
     let mut stream = TcpStream::connect(at.expect("an address").0).expect("it listens");

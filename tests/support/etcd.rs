@@ -20,8 +20,8 @@ pub(crate) fn etcd() -> PathBuf {
         .expect("no etcd program: set QUORATE_ETCD, or run `cargo xtask test`, which fetches one")
 }
 
-/// Below the range of outgoing connections, which could otherwise take a port that an etcd needs
-/// later.
+/// The ports for tests. They are below the ephemeral range, so that an outgoing connection cannot
+/// take a port that etcd needs later.
 const PORTS: std::ops::Range<u16> = 10_000..32_700;
 /// Ports that one program reserves at a time.
 const BLOCK: u16 = 100;
@@ -30,16 +30,16 @@ const BLOCK: u16 = 100;
 struct Block {
     next: u16,
     end: u16,
-    /// Locked while this program runs: a port is checked here and used later, and another program
-    /// could do the same in between.
+    /// The lock file of the block, held while this program runs. Without it, another test program
+    /// could take a port between its check and its use.
     _ours: File,
 }
 
 impl Block {
     fn take() -> Block {
         let blocks = (PORTS.end - PORTS.start) / BLOCK;
-        // Starts at another block than programs that started just before, whose ports may still be
-        // closing.
+        // Choose the first block by process ID. This avoids the blocks of recent programs, whose
+        // ports may still be closing.
         let start = std::process::id() % u32::from(blocks);
         for n in 0..blocks {
             let block = (start as u16 + n) % blocks;

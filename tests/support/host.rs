@@ -20,7 +20,7 @@ use super::{Agent, LONG, PROGRAM, RARE_LOOK, wait_with};
 /// `QUORATE_FAULT` names.
 pub(crate) const WITH_FAULTS: &str = env!("CARGO_BIN_EXE_quorate");
 
-/// The numbers that a variable names, `N` or `N..M`, or the usual ones without it.
+/// Parses an environment variable as `N` or `N..M`. Calls `usual` if the variable is not set.
 pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec<usize> {
     let Ok(text) = std::env::var(variable) else { return usual() };
     let number = |text: &str| match text.parse::<usize>() {
@@ -33,8 +33,8 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
     }
 }
 
-/// Restarts an agent after a kill. If it had no identity yet, its name is taken until the lease
-/// ends.
+/// Restarts a killed agent until the start succeeds. If the agent had no identity yet, its name
+/// stays taken until the lease expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     loop {
         let mut agent = start();
@@ -91,7 +91,7 @@ impl Host {
         self.words_for(seeds, &["empty"])
     }
 
-    /// The same with another graph than an empty one.
+    /// Like `words`, but with the given graph instead of an empty one.
     pub(crate) fn words_for(&self, seeds: &[&Host], graph: &[&str]) -> Vec<String> {
         let mut words: Vec<String> = [
             ("--hostname", self.name.clone()),
@@ -116,7 +116,7 @@ impl Host {
         self.start_with(&self.words(seeds))
     }
 
-    /// Starts its agent with its old command: that of the first host has no seed.
+    /// Starts its agent with the original command. The first host gets no seed.
     pub(crate) fn again(&self, founder: &Host) -> Agent {
         if self.name == founder.name { self.start(&[]) } else { self.start(&[founder]) }
     }
@@ -166,7 +166,7 @@ impl Host {
         self.refused_as(self.command(words), code, sentence)
     }
 
-    /// The same for another command.
+    /// Like `refused`, but runs the given command.
     pub(crate) fn refused_as(&self, command: Command, code: i32, sentence: &str) -> Duration {
         let before = Trace::of(&self.state());
         let took = self.spawn(command).refused(code, sentence);
@@ -181,7 +181,7 @@ impl Host {
         let still = Still::now(self, agent);
         let before = wait_with(
             LONG,
-            || "the folder is at rest".into(),
+            || "the folder stops changing".into(),
             || {
                 let seen = Trace::of(&self.state());
                 std::thread::sleep(RARE_LOOK);
@@ -205,7 +205,7 @@ impl Host {
         identity[field].clone()
     }
 
-    /// The reasons in the names of its archived data.
+    /// The reasons why the host archived data, from the names of the archives.
     pub(crate) fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =
@@ -229,7 +229,8 @@ impl Still {
 
 impl Drop for Still {
     fn drop(&mut self) {
-        // Also after a failure: a stopped process does not receive the signal to end.
+        // Resume the processes even after a failure, because a stopped process cannot handle the
+        // signal to exit.
         for pid in &self.0 {
             kill(*pid, Signal::SIGCONT).ok();
         }
@@ -242,7 +243,7 @@ pub(crate) fn voters(status: &Value) -> usize {
     members.iter().filter(|m| m["role"] == "voter" && m["up"] == true).count()
 }
 
-/// Waits until each of them sees this number of voters and a leader.
+/// Waits until each agent sees this number of voters and a leader.
 pub(crate) fn healthy(agents: &[&Agent], size: usize) {
     for agent in agents {
         agent.until(LONG, |s| {

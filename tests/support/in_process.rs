@@ -1,4 +1,4 @@
-//! Hosts on loopback whose agents run in the process of the test, and their etcd as children.
+//! Hosts on loopback. Their agents run inside the test process, and etcd runs in child processes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use quorate::store::{Op, Store, Txn};
 use super::authority::Authority;
 use super::etcd::{etcd, ports};
 
-/// Longer than anything here takes on a loaded machine with two cores.
+/// A time limit that is long enough for every step, even on a loaded machine with two cores.
 pub(crate) const LONG: Duration = Duration::from_secs(super::LONG);
 
 /// A host with its folder and its ports, started any number of times.
@@ -81,8 +81,8 @@ pub(crate) async fn started(config: Config) -> ClusterHandle {
     }
 }
 
-/// The exit code and the message of a rejected start. The state directory must not exist before and
-/// after it.
+/// The exit code and the message of a rejected start. The state directory must not exist before or
+/// after the attempt.
 pub(crate) async fn refused(config: Config) -> (u8, String) {
     let folder = config.state_dir.clone();
     assert!(!folder.exists(), "{} is there before the start", folder.display());
@@ -101,7 +101,7 @@ pub(crate) async fn until(
     wanted: impl Fn(&ClusterStatus) -> bool,
 ) {
     let mut status = handle.status.clone();
-    // A client looks at the cluster only on request, as `quorate status` does.
+    // A client polls the cluster only on request, so send requests as `quorate status` does.
     let asking = async {
         loop {
             handle.operator.look().await;

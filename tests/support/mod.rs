@@ -25,7 +25,7 @@ pub(crate) use self::program::PROGRAM;
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// The same for conditions that start a program for each check.
+/// Time between two checks of a condition that has to start a program.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns a value. Panics with `what` after `seconds`.
@@ -103,7 +103,7 @@ impl Site {
     /// Writes a file; `DIR` in the text becomes the folder's path.
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
-        // Rename, as editors do: a reader never sees half of it.
+        // Rename, as editors do: a reader never sees a partial file.
         let draft = self.path(&format!(".{name}.new"));
         std::fs::write(&draft, self.fill(text)).expect("a file");
         std::fs::rename(&draft, &path).expect("a rename");
@@ -125,7 +125,7 @@ impl Site {
         self.agent_with(None, words)
     }
 
-    /// The same with one more variable in its environment.
+    /// Like `agent`, but can set one more environment variable.
     pub(crate) fn agent_with(&self, variable: Option<(&str, &str)>, words: &[&str]) -> Agent {
         let state = self.path("state");
         let mut command = Command::new(PROGRAM);

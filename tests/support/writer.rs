@@ -56,7 +56,7 @@ impl Writer {
         wait_with(LONG, what, || (self.good.load(Ordering::Relaxed) >= wanted).then_some(()));
     }
 
-    /// Ends the writing, once it goes on, and reads everything back.
+    /// Waits for 100 more successful writes, stops writing, and reads all keys back.
     pub(crate) fn end(self) -> Written {
         self.goes_on(100);
         self.end.store(true, Ordering::Relaxed);
@@ -74,7 +74,8 @@ pub(crate) const WRITES: &str = "/quorate/1/kv/life/";
 async fn write(urls: Vec<String>, end: &AtomicBool, count: &AtomicUsize) -> Written {
     let endpoints = Endpoints::new(urls, None, true);
     let store = EtcdStore::new(Arc::clone(&endpoints));
-    // Agents do this too. A client of one member would not learn the new addresses of the others.
+    // Keep the endpoints up to date, as agents do. Otherwise, the client would not learn the new
+    // addresses of other members.
     let learning = tokio::spawn(learn(store.clone(), endpoints));
     let (mut good, mut failed) = (Vec::new(), 0);
     let (mut gap, mut last) = (Duration::ZERO, Instant::now());

@@ -29,7 +29,7 @@ fn command_runs_at_the_interval_of_its_timer() {
         wait_for(15, name, || Some(lines(&site, name)).filter(|lines| *lines >= count))
     };
     enough("slow", 2);
-    // The start and three ticks. On a busy machine, it can be four and two.
+    // Expect one run at the start and three for ticks. The count can vary on a busy machine.
     assert!((3..=6).contains(&enough("fast", 3)), "{:?}", site.read("fast"));
 }
 
@@ -45,7 +45,7 @@ fn ended_watchcmd_is_an_event_and_restarts() {
          second}}\n",
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(15, "once at the start and at two ends", || {
+    wait_for(15, "one run at the start and two after exits", || {
         Some(()).filter(|()| lines(&site, "first") >= 3)
     });
     assert!(lines(&site, "second") >= 1);
@@ -107,7 +107,7 @@ fn keys_are_set_removed_and_compared() {
         ),
     );
     let mut agent = site.agent(&["--converged-timeout", "1", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "it comes to rest: {}", agent.log());
+    assert_eq!(agent.end(20).code(), Some(0), "the graph converges: {}", agent.log());
     let log = agent.log();
     let said = |id: &str| log.matches(&format!("kv[{id}]: ")).count();
     assert_eq!((said("a"), said("b"), said("c")), (1, 1, 1), "each step once: {log}");

@@ -126,7 +126,8 @@ fn missing_source_leaves_mirrored_tree_untouched() {
     std::fs::write(site.path("tree/sub/b"), "edited").expect("a file");
     holds(&site, 5, "tree/sub/b", "b");
     std::fs::rename(site.path("source"), site.path("away")).expect("a move");
-    // The agent checks the sources with the next event in the tree, if it missed their own.
+    // If the agent missed the event for the source, the next event in the tree makes it check the
+    // source.
     std::fs::remove_file(site.path("tree/a")).expect("it was there");
     let status = has_state(&site, &agent, "file[tree]", "failed");
     assert!(error_of(&status, "file[tree]").contains(&site.fill("DIR/source")), "{status}");
@@ -180,7 +181,11 @@ fn new_graph_leaves_files_of_old_one_on_disk() {
     holds(&site, 5, "new", "new");
     assert_eq!(site.read("old").as_deref(), Some("edited"), "not watched any more");
     assert_eq!(about().expect("it is there"), before);
-    assert_eq!(site.read("runs").as_deref(), Some("run\n"), "what is kept is not run again");
+    assert_eq!(
+        site.read("runs").as_deref(),
+        Some("run\n"),
+        "an unchanged resource does not run again"
+    );
 }
 
 #[test]
@@ -249,7 +254,7 @@ fn file_owner_can_be_name_or_number() {
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
     let code = agent.end(20).code();
     if !nix::unistd::geteuid().is_root() {
-        assert_eq!(code, Some(5), "only root gives files away: {}", agent.log());
+        assert_eq!(code, Some(5), "only root can change the owner: {}", agent.log());
         return;
     }
     assert_eq!(code, Some(0), "{}", agent.log());
@@ -275,7 +280,8 @@ fn moved_file_is_created_again() {
     for _ in 0..20 {
         std::fs::write(site.path("d/f2"), "written").expect("a file");
     }
-    // An event of the managed file comes through the same queue, after those of the other one.
+    // Both files share one event queue, so this event arrives after the events of the unmanaged
+    // file.
     std::fs::remove_file(site.path("d/f1")).expect("it was there");
     holds(&site, 5, "d/f1", "x");
     let after = runs(&site) - before;

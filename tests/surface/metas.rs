@@ -171,7 +171,7 @@ fn interrupt_ends_agent_that_waits_for_a_retry() {
          edges:\n- {from: {kind: exec, name: bad}, to: {kind: exec, name: behind}}\n",
     );
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.status_where(10, "the branches are where they stay", |one| {
+    agent.status_where(10, "both branches reach their final state", |one| {
         state_of(one, "exec[aside]") == "ok" && one.to_string().contains("code 1")
     });
     agent.signal(Signal::SIGINT);

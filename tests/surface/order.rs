@@ -89,13 +89,13 @@ impl Done {
         self.moment(&format!("{name}.end"))
     }
 
-    /// They slept at the same time.
+    /// Checks that two commands ran at the same time.
     fn beside(&self, one: &str, other: &str) {
         let both = self.start(one) < self.end(other) && self.start(other) < self.end(one);
         assert!(both, "{one} and {other} are not held up by each other");
     }
 
-    /// The graph took its critical path, and not much more.
+    /// Checks that the graph took only a little longer than its critical path.
     pub(crate) fn took(&self, row: &str, path_millis: u32) {
         let path = Duration::from_millis(path_millis.into());
         assert!(self.took >= path, "{row}: {:?} for {path:?}", self.took);
@@ -187,7 +187,7 @@ fn command_waits_for_all_three_predecessors() {
         more: "",
     };
     let done = steps.run(&[]);
-    assert!(steps.at_once(&done) >= 4, "three and the one for itself run at once");
+    assert!(steps.at_once(&done) >= 4, "three commands and the separate one run at once");
     done.took("graph9", 2 * TEN);
 }
 

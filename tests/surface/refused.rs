@@ -3,7 +3,7 @@
 
 use super::{answer, refused};
 
-/// An example of mgmt, resources like its own, and the expected messages.
+/// An example of mgmt, equivalent resources, and the expected messages.
 struct Row {
     file: &'static str,
     resources: &'static str,

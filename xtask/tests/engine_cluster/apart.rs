@@ -1,4 +1,5 @@
-//! Repeated cuts leave nothing behind, and a cut with a duration ends by itself.
+//! Repeated network partitions leave nothing behind, and a partition with a duration ends by
+//! itself.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -58,7 +59,7 @@ fn engine_timed_cut_ends_after_its_command_was_killed() {
     }
     drop(maker.kill());
     maker.wait().unwrap();
-    // The timer starts when it is created, which is later than the command.
+    // Allow extra time, because the timer starts later than the command.
     while routes(&demo) != before {
         assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
     }

@@ -34,8 +34,8 @@ fn engine_example_starts_with_its_files() {
     assert!(text.contains("no example nowhere; choose one of backends, "), "{text}");
 }
 
-/// The Dockerfile creates the same command names for busybox as the image that was built here. It
-/// cannot be built without a registry, so this runs only its command for the names.
+/// Checks that the Dockerfile creates the same busybox links as the toolkit's image. Building the
+/// Dockerfile needs a registry, so the test runs only the command that creates the links.
 fn links(demo: &Named) {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../compose/Dockerfile");
     let text = std::fs::read_to_string(file).unwrap();

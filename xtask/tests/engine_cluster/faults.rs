@@ -1,4 +1,4 @@
-//! Cuts between nodes are made and listed. They survive a restart, and healing leaves nothing
+//! Network partitions can be created and listed. They survive a restart, and healing leaves nothing
 //! behind.
 
 use std::net::TcpStream;
@@ -83,7 +83,8 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // The engine cannot reconnect a node while our routes exist. This cut creates one.
+    // The engine cannot reconnect a node while our routes exist. This partition creates such a
+    // route.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
@@ -150,7 +151,7 @@ fn engine_timed_cut_ends_by_itself() {
             // The command had already finished.
             break;
         }
-        assert_eq!(routes(&demo), cut, "what was there before is back, after {delay:?}");
+        assert_eq!(routes(&demo), cut, "the earlier state is restored, after {delay:?}");
     }
 
     let text = demo.expect(2, &["partition", "h1,h2", "--from", "h2"]);

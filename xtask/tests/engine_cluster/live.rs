@@ -14,7 +14,8 @@ use serde_json::Value;
 
 use super::{ask, engine_there};
 
-/// A block that fails if it runs twice, a block to edit, and a block that removes what both need.
+/// A chapter with three blocks. The first fails if it runs twice, the second is edited, and the
+/// third removes the directory that the other two use.
 const CHAPTER: &str = r#"<!-- quorate: language = 1, nodes = 1, agent = "manual" -->
 # Served
 

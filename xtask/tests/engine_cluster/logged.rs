@@ -43,7 +43,7 @@ fn engine_logs_are_sorted_by_time() {
     demo.expect(0, &["exec", "--all", "--", WRITE]);
     let begun = Instant::now();
     while !reader.is_finished() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "what is written does not come");
+        assert!(begun.elapsed() < Duration::from_secs(20), "the written lines do not arrive");
         std::thread::yield_now();
     }
     let live = reader.join().unwrap();

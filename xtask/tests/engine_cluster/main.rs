@@ -45,7 +45,7 @@ fn ask(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Value)> 
     Ok((status, serde_json::from_str(&text).unwrap_or(Value::Null)))
 }
 
-/// The same for a body that is not JSON.
+/// Like `ask`, but returns the response body as text.
 fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, String)> {
     let socket = std::env::var("DOCKER_HOST").unwrap_or_default();
     let socket = socket.strip_prefix("unix://").unwrap_or("/var/run/docker.sock").to_owned();
@@ -169,7 +169,7 @@ fn engine_cluster_is_created_repaired_and_removed() {
     let mut check = demo.command(&["schema", "status", "--check"]);
     let mut check = check.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-    assert!(check.wait_with_output().unwrap().status.success(), "{text} is not as its schema");
+    assert!(check.wait_with_output().unwrap().status.success(), "{text} does not match its schema");
     demo.expect(0, &["pause", "h2"]);
     assert!(demo.expect(1, &["status"]).contains("paused"));
     demo.expect(0, &["unpause", "h2"]);
@@ -277,7 +277,7 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
     }
     kill(Pid::from_raw(asked.id() as i32), Signal::SIGINT).unwrap();
     assert_eq!(asked.wait().unwrap().code(), Some(130));
-    assert!(!runs("4343"), "it outlives who asked for it");
+    assert!(!runs("4343"), "the command outlives its interrupted caller");
 
     copies(&demo);
     let capabilities = demo.expect(0, &["exec", "h1", "--", "grep CapEff /proc/1/status"]);
@@ -403,7 +403,7 @@ fn engine_only_one_command_creates_a_cluster() {
     // The first command holds the lock as soon as it has created an object.
     let begun = Instant::now();
     while demo.left().is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the first one makes nothing");
+        assert!(begun.elapsed() < Duration::from_secs(30), "the first command creates nothing");
     }
     let start = Instant::now();
     let text = demo.expect(5, &["up"]);

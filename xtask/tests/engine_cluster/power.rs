@@ -85,7 +85,8 @@ fn engine_cluster_returns_after_a_power_cut() {
     });
 }
 
-/// This stops every container of the machine, so it runs only if a variable contains the command.
+/// This test stops every container of the machine. It runs only if `QUORATE_RESTART_ENGINE`
+/// contains the restart command.
 #[test]
 fn engine_a_cluster_outlives_the_engine() {
     let Ok(command) = std::env::var("QUORATE_RESTART_ENGINE") else {

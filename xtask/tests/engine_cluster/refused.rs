@@ -170,7 +170,7 @@ fn instead_of_nft(program: &str) -> tempfile::TempDir {
 
 #[test]
 fn engine_impossible_faults_change_nothing() {
-    if !engine_there("faults that cannot be had") {
+    if !engine_there("unsupported faults") {
         return;
     }
     let demo = Named::new("vain");

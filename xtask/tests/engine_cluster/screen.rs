@@ -37,10 +37,11 @@ fn engine_watched_status_restores_the_terminal() {
         });
         let (mut text, start) = (String::new(), Instant::now());
         while !(text.contains("healthy") && text.contains("press q or Ctrl-C to exit")) {
-            // The screen is drawn again and again, so a wrong text must not be awaited for ever.
+            // Limit the wait: the screen is redrawn endlessly, even if the expected text never
+            // appears.
             assert!(start.elapsed() < Duration::from_secs(60), "{text}");
             text = shown.recv_timeout(Duration::from_secs(20)).unwrap_or_else(|_| {
-                panic!("the screen does not come: {text}");
+                panic!("the screen does not appear: {text}");
             });
         }
         keys.write_all(key).unwrap();
@@ -54,6 +55,6 @@ fn engine_watched_status_restores_the_terminal() {
         let settings: Vec<&str> =
             text.lines().map(str::trim).filter(|line| line.matches(':').count() > 20).collect();
         assert_eq!(settings.len(), 2, "{text:?}");
-        assert_eq!(settings[0], settings[1], "the terminal is not as it was");
+        assert_eq!(settings[0], settings[1], "the terminal was not restored");
     }
 }

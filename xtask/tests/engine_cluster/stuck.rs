@@ -136,6 +136,6 @@ fn stuck_network_does_not_keep_others() {
         let freed = asked.iter().position(|line| line == disconnect);
         assert!(after > freed, "it is removed once it is free: {asked:#?}");
         let touched = |line: &&String| line.starts_with("POST") && !line.contains("/stale/");
-        assert_eq!(asked.iter().find(touched), None, "what is there is left alone");
+        assert_eq!(asked.iter().find(touched), None, "existing objects are left alone");
     }
 }

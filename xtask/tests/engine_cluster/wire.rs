@@ -1,5 +1,5 @@
-//! Checks the requests to the engine. If there is nothing to do, they change nothing. They also
-//! work with the oldest supported engine.
+//! Checks the requests to the engine. A command with nothing to do must change nothing. All
+//! requests must work with the oldest supported engine.
 //!
 //! Every command of these tests uses this proxy, which rejects requests to a registry.
 
@@ -202,7 +202,7 @@ fn engine_nothing_is_written_when_nothing_is_to_do() {
 
 #[test]
 fn engine_requests_suit_the_oldest_engine() {
-    if !engine_there("the wire of every verb") {
+    if !engine_there("the requests of every command") {
         return;
     }
     let (demo, two) = (Named::new("verbs"), Named::new("verbs2"));
@@ -252,7 +252,7 @@ fn engine_requests_suit_the_oldest_engine() {
     assert!(fields.len() > 20, "{fields:?}");
     let unknown: Vec<&String> =
         fields.iter().filter(|name| !KNOWN.contains(&name.as_str())).collect();
-    assert!(unknown.is_empty(), "not known to be of 1.41: {unknown:?}");
+    assert!(unknown.is_empty(), "not known to exist in API 1.41: {unknown:?}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Degraded networks are measured when they are made. They are normal again after healing or when
-//! their time is over.
+//! Packet loss, delay and rate limits are measured when they are set. They end when the network is
+//! healed or their duration expires.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     let back = text.split(", ").find_map(|part| part.strip_suffix(" packets received"));
     let lost = 1000 - back.unwrap_or(&text).parse::<u32>().unwrap();
     eprintln!("{lost} of 1000 probes were lost");
-    // Packets are lost only on the way to h3, and here these are the answers.
+    // Only packets to h3 are dropped. Here, those packets are the ping replies.
     assert!((250..=350).contains(&lost), "{text}");
     let text = demo.expect(0, &["rate", "h2", "--kbit", "2048"]);
     assert!(text.contains("sends 2048 kbit/s at most") && text.contains("it sent "), "{text}");
@@ -103,7 +103,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // After an interrupt, the earlier fault is in force again.
+    // After an interrupt, the earlier fault applies again.
     let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
     let begun = Instant::now();
     while !demo.expect(0, &["faults"]).contains("3000 ms") {
@@ -155,7 +155,7 @@ fn engine_rate_to_one_node_does_not_limit_others() {
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let text = demo.expect(0, &["rate", "h1", "--kbit", "512", "--to", "h2"]);
     assert!(text.contains("h1 sends 512 kbit/s at most to h2"), "{text}");
-    // Larger than the number of bytes that the queue sends immediately.
+    // The ping must be larger than the burst that the queue sends without delay.
     let ping = |node| format!("ping -c 1 -s 30000 -q {}", address(&demo, node));
     let time = |node| -> f64 {
         let text = meddle(&demo, "h1", &ping(node));
