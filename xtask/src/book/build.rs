@@ -1,5 +1,6 @@
 //! `book build`, `book serve` and `book preprocess`. mdBook is compiled only with the feature
-//! `book`. Without that feature, this program asks cargo to build one that has it.
+//! `book`. Without that feature, this program asks cargo to build a copy of itself with the
+//! feature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -92,7 +93,7 @@ fn replaceable(out: &Path) -> bool {
     empty || (has(".nojekyll") && has("toc.html") && !has(".git"))
 }
 
-/// Runs the same verb in a program that has mdBook.
+/// Runs the same subcommand in a build of this program that includes mdBook.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     // Use the features of the whole workspace, as other builds do, so that its libraries are
     // compiled only once.

@@ -73,7 +73,7 @@ impl Library {
             return Ok(Library::own());
         }
         let parts = full.parent().zip(full.file_name().and_then(|name| name.to_str()));
-        let (root, name) = parts.ok_or_else(|| absent("is no folder in another one"))?;
+        let (root, name) = parts.ok_or_else(|| absent("has no parent folder or no valid name"))?;
         if !full.join("src/SUMMARY.md").is_file() {
             return Err(absent("has no src/SUMMARY.md"));
         }
@@ -88,7 +88,7 @@ impl Library {
         self.root == paths::root() && self.folder == "book"
     }
 
-    /// Adapts the commands in a text to this book. The text has them for quorate's own book.
+    /// Adds `--book` to the commands in a hint, unless this is quorate's own book.
     pub(crate) fn hint(&self, text: &str) -> String {
         if self.is_own() {
             return text.to_owned();

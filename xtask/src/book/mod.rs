@@ -79,7 +79,7 @@ enum Verb {
     },
     /// Run as an mdBook preprocessor on standard input and output
     Preprocess {
-        /// `supports RENDERER`, as mdBook asks first
+        /// `supports RENDERER`: mdBook passes this first to ask whether a renderer is supported
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },

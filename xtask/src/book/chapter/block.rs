@@ -23,7 +23,7 @@ pub(crate) struct Chapter {
     pub(crate) fences: Vec<Fence>,
 }
 
-/// A fence as the chapter has it.
+/// A fenced code block, as written in the chapter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fence {
     /// Its first line.
@@ -90,7 +90,7 @@ pub(crate) enum Action {
         /// Text under it.
         caption: String,
     },
-    /// Shows when and with which versions the book was last verified. Runs nothing.
+    /// Shows the time and the program versions of the book's last verification. Runs nothing.
     Provenance,
     /// Shown but not run, with the reason.
     NotRun(String),

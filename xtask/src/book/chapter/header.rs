@@ -29,7 +29,7 @@ pub(crate) enum Agents {
 }
 
 impl Agents {
-    /// The agent in the nodes.
+    /// The matching agent setting for the nodes.
     pub(crate) fn of_node(self) -> Agent {
         match self {
             Agents::Running => Agent::Running,

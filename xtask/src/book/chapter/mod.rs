@@ -197,7 +197,7 @@ impl Reader<'_> {
             self.wrong("the block has no id; give it `id=some-name`");
         }
         if place == Place::Nowhere && runs {
-            self.wrong("the block says neither `host` nor `node=`");
+            self.wrong("the block has neither `host` nor `node=`");
         }
         if matches!(action, Action::Provenance) && !self.body().is_empty() {
             self.wrong("the body of a `provenance` block must be empty: the build writes it");
@@ -288,7 +288,7 @@ impl Reader<'_> {
         let host = self.flag("host");
         match self.text("node") {
             Some(_) if host => {
-                self.wrong("the block says both `host` and `node=`");
+                self.wrong("the block has both `host` and `node=`");
                 Place::Host
             }
             Some(all) if all == "all" => Place::All,

@@ -1,4 +1,4 @@
-//! Tables and properties of the reader of chapters.
+//! Table-driven tests and property tests of the chapter parser.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ fn every_mistake_is_reported_with_its_line() {
             "c.md:2: unknown attribute `ext`; did you mean `exit`",
         ),
         (block("node=h1", "$ ls"), "c.md:2: the block has no id"),
-        (block("id=a", "$ ls"), "c.md:2: the block says neither `host` nor `node=`"),
+        (block("id=a", "$ ls"), "c.md:2: the block has neither `host` nor `node=`"),
         (block("host node=h1 id=a", "$ cargo xtask x"), "both `host` and `node=`"),
         (block("host id=a", "$ rm -r /"), "a host block contains only `cargo xtask ...`"),
         (block("node=h4 id=a", "$ ls"), "c.md:2: no node `h4`: the chapter has h1 to h3"),
@@ -170,7 +170,7 @@ fn reference_page_has_every_word_of_the_language() {
         let forms = [format!("`{word}`"), format!("`{word}=")];
         named.iter().any(|cell| forms.iter().any(|form| cell.contains(form)))
     };
-    // `reason` stands with `norun`, in its row.
+    // `reason` is documented in the row of `norun`.
     let words = attributes::KNOWN.iter().filter(|word| **word != "reason");
     for word in words.chain(&header::KEYS) {
         assert!(has(word), "`{word}` has no row");

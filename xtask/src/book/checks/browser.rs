@@ -36,7 +36,7 @@ const VIEWS: [View; 4] = [
 ];
 /// The script that inspects a page.
 const LOOK: &str = include_str!("look.js");
-/// Maximum height of a picture. The page looks the same below.
+/// Maximum height of a screenshot. The rest of a longer page would show nothing new.
 const LOWEST: u64 = 6_000;
 
 /// The result of the script.
@@ -61,7 +61,7 @@ pub(crate) fn check(
 ) -> anyhow::Result<Vec<String>> {
     let mut tab = Tab::open(&program()?)?;
     let base = Url::from_directory_path(std::path::absolute(out)?)
-        .map_err(|()| anyhow::anyhow!("{} has no address", out.display()))?
+        .map_err(|()| anyhow::anyhow!("cannot convert {} to a URL", out.display()))?
         .to_string();
     let (mut wrong, mut blocks) = (Vec::new(), 0);
     let pages = library.pages()?;
@@ -133,12 +133,12 @@ fn search(
          }})"
     );
     if tab.value(&comes)? != true {
-        let text = "does not find the page that shows it";
-        wrong.push(format!("index.html: a search for `{word}` {text}, {name}"));
+        let text = "does not find the page";
+        wrong.push(format!("index.html: a search for `{word}` {text} {name}"));
     }
     let found = faults(&Looks::default(), &tab.events(), base).into_iter();
     wrong.extend(found.map(|one| format!("index.html, searching: {one}")));
-    Ok(format!("a search for `{word}`, which only an output has, finds {name}"))
+    Ok(format!("a search for `{word}`, which occurs only in output, finds {name}"))
 }
 
 /// A word that occurs in one recorded output but in no chapter's text, because a wildcard covers it

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The browser reads messages from file descriptor 3 and writes them to file descriptor 4.
 const PIPES: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null";
 /// The browser's flags. Nodes and CI run as root, and Chromium does not support its sandbox for
-/// root. Disabling it is safe, because the pages are our own.
+/// root. Disabling the sandbox is safe, because the pages are our own.
 const FLAGS: [&str; 11] = [
     "--headless",
     "--remote-debugging-pipe",
@@ -159,7 +159,8 @@ impl Tab {
         if let Some(session) = &self.session {
             message["sessionId"] = session.clone();
         }
-        // If the browser has ended, the missing answer shows it.
+        // Ignore write errors. If the browser has exited, waiting for its answer reports the
+        // failure.
         drop(self.input.write_all(format!("{message}\0").as_bytes()));
         loop {
             let mut message = self.next(method)?;

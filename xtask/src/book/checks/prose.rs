@@ -70,8 +70,8 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // If the flag is renamed in the intended command, another command may still have it,
-            // and the check would not notice.
+            // Reject a flag without its command. After a rename, another command might still have
+            // the old flag, and the check would miss the outdated text.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -104,7 +104,7 @@ fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     named.iter().find(verb).map(|one| one.command.clone())
 }
 
-/// Whether the program's name is complete here.
+/// Whether the program's name is a whole word. `rest` is the text after the name.
 fn starts(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(' ')
 }

@@ -14,12 +14,12 @@ use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 /// A wildcard that a page must not show in place of the real output.
 const WILDCARD: &str = "[..]";
 
-/// A text with the line above it, on a page or as expected there.
+/// The text of a block and its heading line, either expected or found on a page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
     /// The anchor. `None` for files and hidden blocks.
     id: Option<String>,
-    /// The line above. The line on the page must contain the expected line.
+    /// The line above the block. The line on the page must contain the expected line.
     place: String,
     /// The text itself.
     text: String,
@@ -47,7 +47,7 @@ pub(crate) fn differing(
     let mut found = Vec::new();
     if there.len() != wanted.len() {
         let (there, wanted) = (there.len(), wanted.len());
-        found.push(format!("{there} blocks are on it, and {wanted} in its chapter"));
+        found.push(format!("the page has {there} blocks, but its chapter has {wanted}"));
     }
     for ((block, wanted), there) in wanted.iter().zip(&there) {
         if let Some(what) = unlike(wanted, there) {
@@ -61,7 +61,7 @@ pub(crate) fn differing(
     }
     let drawn = blocks().filter(|block| !block.hide && !drawn(block, steps(block), html));
     found.extend(drawn.map(|block| {
-        format!("block {} ({}) does not show all that is on record", block.label(), block.at)
+        format!("block {} ({}) does not show its whole record", block.label(), block.at)
     }));
     found
 }
@@ -70,10 +70,10 @@ pub(crate) fn differing(
 fn unlike(wanted: &Text, there: &Text) -> Option<String> {
     if wanted.id != there.id {
         let id = there.id.as_deref().unwrap_or("a block without a name");
-        return Some(format!("is not where it belongs; there is {id}"));
+        return Some(format!("is not where it belongs; found {id} instead"));
     }
     if !there.place.contains(&wanted.place) {
-        return Some(format!("says `{}` above it and not `{}`", there.place, wanted.place));
+        return Some(format!("has the heading `{}`, expected `{}`", there.place, wanted.place));
     }
     if wanted.text == there.text {
         return None;
@@ -83,7 +83,7 @@ fn unlike(wanted: &Text, there: &Text) -> Option<String> {
     let same = wanted.iter().zip(&there).take_while(|(one, other)| one == other).count();
     let line = |lines: &[&str]| lines.get(same).map_or("nothing".into(), |one| format!("`{one}`"));
     let (has, should) = (line(&there), line(&wanted));
-    Some(format!("differs from the store in its line {}: {has}, not {should}", same + 1))
+    Some(format!("differs from its record in line {}: {has}, not {should}", same + 1))
 }
 
 /// The text that a page must show for a block. `None` for pictures and tables.
@@ -122,7 +122,7 @@ fn wanted(
     Some(Text { id, place: String::new(), text })
 }
 
-/// The whole file, which a page folds below a part of it.
+/// The whole file, which a page shows collapsed below an excerpt.
 fn folded(block: &Block, files: &BTreeMap<String, FileRecord>) -> Option<Text> {
     let Action::File(shown) = &block.action else { return None };
     let file = files.get(&shown.path).filter(|_| !block.hide)?;
@@ -262,7 +262,7 @@ mod tests {
         let starts: Vec<usize> =
             html.match_indices("<div class=\"where\" id=").map(|(at, _)| at).collect();
         let gone = format!("{}{}", &html[..starts[0]], &html[starts[1]..]);
-        assert!(reported(page, &gone)[0].contains(" blocks are on it, and "));
+        assert!(reported(page, &gone)[0].contains(" blocks, but its chapter has "));
         let [a, b, c] = [starts[0], starts[1], starts[2]];
         let turned = [&html[..a], &html[b..c], &html[a..b], &html[c..]].concat();
         assert!(reported(page, &turned)[0].contains("is not where it belongs"));

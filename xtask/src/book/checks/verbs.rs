@@ -1,5 +1,5 @@
-//! The commands and flags of a program as a tree: those of the toolkit from its command line, those
-//! of the agent from its shell completions.
+//! The commands and flags of a program as a tree. The toolkit's tree comes from its clap
+//! definition, and the agent's tree from its shell completions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

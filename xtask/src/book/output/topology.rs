@@ -101,7 +101,7 @@ fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &st
 }
 
 /// Whether two descriptions show the same nodes in the same roles. They must agree on whether there
-/// is a leader, but not on which node it is, because that is chance.
+/// is a leader, but not on which node it is, because elections are random.
 pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     let plain = |lines: &[String]| -> Vec<String> {
         let short = |line: &String| match line.strip_prefix("leader ") {

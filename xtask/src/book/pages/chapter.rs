@@ -83,7 +83,7 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
         ("began".to_owned(), escape(&stamp.started)),
         ("ended".to_owned(), escape(&stamp.ended)),
         ("image of the nodes".to_owned(), code(&stamp.image)),
-        ("faults that could be made".to_owned(), escape(&stamp.faults.join(", "))),
+        ("supported faults".to_owned(), escape(&stamp.faults.join(", "))),
     ];
     rows.extend(stamp.versions.iter().map(|(name, version)| (name.clone(), escape(version))));
     let digests = stamp.digests.iter();

@@ -6,9 +6,10 @@
 const TERMINAL: usize = 80;
 /// The longest row of a table that fits on a page of a desktop.
 const ROW: usize = 90;
-/// A text that starts to the right of this column wraps below the start of its line instead.
+/// If a text starts to the right of this column, its wrapped lines are not aligned with it. They
+/// begin at the start of the line.
 const DEEPEST: usize = 60;
-/// A text that starts to the right of this column has no room beside it on a phone.
+/// If a text starts to the right of this column, a phone has no room to show it at that position.
 const NEAR: usize = 18;
 
 /// The HTML of all lines. `inline` converts the text of a part of a line.
@@ -25,7 +26,7 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
-        // Tables are moved sideways, except for a sentence in the last column.
+        // Table rows scroll sideways. Only a long row that ends in a sentence wraps.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
             html.push_str(&format!("{}\n", inline(&line)));
@@ -66,8 +67,8 @@ pub(super) fn is_help(command: &str) -> bool {
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
-    // Examples continue below the start of their line. The next entry starts there, too, but it has
-    // two columns or the same program.
+    // A wrapped example continues at the indentation of its first line. A new entry has the same
+    // indentation, but it has two columns or starts with the same program name.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

@@ -114,7 +114,7 @@ fn difference(
     step: &Step,
     actual: &[String],
 ) -> (usize, Vec<String>) {
-    let command = step.command.lines().next().unwrap_or("(what it wrote)");
+    let command = step.command.lines().next().unwrap_or("(output of the background command)");
     let number = chapter.source.at(step.line).line;
     let mut diff = vec![format!("{number:>5} | $ {command}")];
     let (mut expected, mut actual) = (step.expected.clone(), actual.to_vec());
@@ -277,7 +277,7 @@ fn file_record(
         (Some(now), Some(then)) if now == then => return None,
         (Some(now), Some(then)) => {
             let line = now.lines.iter().zip(&then.lines).take_while(|(a, b)| a == b).count() + 1;
-            ("differs from what was recorded", line, unified(&then.lines, &now.lines))
+            ("differs from its record", line, unified(&then.lines, &now.lines))
         }
         (Some(_), None) => ("has no record", 1, Vec::new()),
         (None, _) => ("is missing", 1, Vec::new()),

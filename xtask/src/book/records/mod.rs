@@ -1,7 +1,7 @@
 //! The recorded output of each block, checked in as `book/verified/CHAPTER.json`.
 //!
 //! A record holds no date, host, duration or digest of a program, since those change with each run.
-//! Its keys are sorted because the fields below are, so do not reorder them.
+//! Keep the fields below in alphabetical order, because they determine the order of the keys.
 
 pub(crate) mod bless;
 pub(crate) mod cache;

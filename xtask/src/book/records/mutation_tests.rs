@@ -384,7 +384,8 @@ mod afterwards {
     /// A deleted fence.
     pub(crate) fn deleted(clean: &[&Clean], dice: &mut Dice) -> String {
         let alone = |one: &&&Clean| {
-            // Without such a block, the text is still a valid chapter: it starts and stops nothing.
+            // Skip chapters with background commands. Deleting one of their blocks could make the
+            // chapter invalid.
             !one.chapter().source.text().contains(" bg=")
         };
         let some: Vec<&&Clean> = clean.iter().filter(alone).collect();

@@ -37,9 +37,9 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces a name. Between single quotes, where a shell does not expand variables, it inserts
-/// `value`. In a here-document that is not expanded, it inserts `raw`. Elsewhere, it inserts
-/// `variable`.
+/// Replaces `${NAME}` according to its quoting. Between single quotes, where a shell does not
+/// expand variables, it inserts `value`. In a here-document that is not expanded, it inserts `raw`.
+/// Elsewhere, it inserts `variable`.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;

@@ -40,7 +40,7 @@ const SETTLED: Duration = Duration::from_secs(2);
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two checks of a cluster that is to be drawn.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
-/// A block whose output consists mostly of placeholders proves nothing.
+/// The maximum share of redacted output. A block that prints mostly placeholders proves nothing.
 const MAX_REDACTED_PERCENT: usize = 40;
 
 /// The inputs of a run besides the chapter and the stage.
@@ -77,8 +77,7 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// When blocks changed the cluster from outside, in milliseconds of Unix time, and which
-    /// blocks.
+    /// The blocks that changed the cluster from outside, each with its Unix time in milliseconds.
     events: Vec<(u64, String)>,
 }
 
@@ -455,7 +454,8 @@ impl Player<'_> {
     }
 }
 
-/// The shell script for a node. It returns the two streams as the block wants them.
+/// The shell script for a node. It joins, separates or drops standard error, as the block
+/// specifies.
 fn script(streams: Stderr, command: &str) -> String {
     let plain = format!("cd {HOME} && {command}");
     match streams {

@@ -1,4 +1,4 @@
-//! The cluster that a chapter runs on. The lab creates it, or the chapter does.
+//! The cluster that a chapter runs on. Either the runner or the chapter's own commands create it.
 //!
 //! The stage translates between the cluster's real name and addresses and those in the book, so
 //! that a page reads the same wherever it was recorded.
@@ -142,7 +142,7 @@ impl Stage for Real {
     }
 }
 
-/// Converts text to that of a cluster with the default name. Commands for that cluster need no
+/// Rewrites text as if the cluster had the default name. Commands for that cluster need no
 /// `--name`.
 fn as_usual(text: &str, own: &str) -> String {
     let text = text.replace(&format!(" --name {own}"), "");

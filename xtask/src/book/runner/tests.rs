@@ -176,7 +176,7 @@ fn eventually_repeats_until_the_output_matches() {
     let outcome = run(&good(text), &stage);
     assert_eq!(reports(&outcome.drifts), "");
     assert_eq!(outcome.seen[&0].steps[0].lines, ["there"]);
-    assert!(outcome.fired.is_empty(), "what an earlier try printed gives no number away");
+    assert!(outcome.fired.is_empty(), "output of failed attempts uses no placeholder number");
     let late = text.replace("5s", "5ms");
     let outcome = run(&good(&late), &Fake::default().on("cat f", &[(0, "never")]));
     assert_eq!(outcome.drifts.len(), 1);

@@ -1,10 +1,10 @@
 //! `book serve --live`: runs changed blocks and shows their output while an author writes a
 //! chapter.
 //!
-//! An edit runs the first changed block and those after it, on a cluster on which only the blocks
-//! before it have run. After each edit, such a cluster is prepared for the next one, which is
-//! usually at the same place. Output that matches is recorded and shown. A difference is reported
-//! on the terminal.
+//! After an edit, the chapter runs from the first changed block. This needs a cluster that has run
+//! only the earlier blocks. The next edit is usually at the same place, so the server then prepares
+//! another such cluster. Output that matches is recorded and shown. A difference is reported on the
+//! terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -98,7 +98,7 @@ fn follow(
             let same = old.is_some_and(|(page, files)| {
                 page.chapter.source.lines == text.0.chapter.source.lines && *files == text.1
             });
-            // An edit of another chapter does not create a cluster for a chapter that has none.
+            // Skip unchanged chapters, so that no cluster is created for them.
             let done = same
                 || author.edited(&text, old).unwrap_or_else(|failure| {
                     eprintln!("error: {failure:#}");
@@ -122,7 +122,7 @@ struct Author<'a> {
     args: &'a Build,
     news: &'a News,
     ready: Option<Ready>,
-    /// The first block of each chapter that must run again after any edit, by its digest.
+    /// For each chapter, the digest of the first block that must run again after any edit.
     owed: BTreeMap<String, String>,
 }
 
@@ -266,8 +266,8 @@ impl Author<'_> {
         let mut played = Played { outcome, ..Played::idle(page) };
         let reload = || self.library.pages();
         let done = verify::accept(self.library, &mut played, files, &reload, manner);
-        // Another chapter may be incomplete at the moment. This one is read again after the next
-        // edit.
+        // Only print the error, because the author may be in the middle of editing another chapter.
+        // The current chapter is read again after the next edit.
         done.unwrap_or_else(|failure| {
             eprintln!("error: {failure:#}");
             false

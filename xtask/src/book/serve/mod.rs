@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The server closes a connection that sends nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A page receives at least one message in this time.
+/// The longest time between two messages to an open page.
 const SILENCE: Duration = Duration::from_secs(5);
 /// Longest first line of a request. Browsers send far less.
 const MAX_LINE: u64 = 8 * 1024;

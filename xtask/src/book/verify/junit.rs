@@ -5,7 +5,7 @@ use crate::book::chapter::block::Action;
 use crate::book::output::topology::escape;
 
 /// The message for the blocks of a chapter that was not run again.
-const KNOWN: &str = "as it was in its last run";
+const KNOWN: &str = "unchanged since it last passed";
 
 /// The result of a case.
 enum Ending {

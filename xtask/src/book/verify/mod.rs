@@ -158,7 +158,10 @@ pub(crate) fn verify(
     let machine = if needy { requirements::ask()? } else { Machine::default() };
     let one = |page: &Page| {
         if held(&memory).knows(library, page) {
-            note(options, &format!("chapter {}  as it was in its last run", page.chapter.name));
+            note(
+                options,
+                &format!("chapter {}  unchanged since it last passed", page.chapter.name),
+            );
             return Ok(Played { known: true, ..Played::idle(page) });
         }
         if let Some(why) = lacking(page, &machine) {
@@ -187,7 +190,7 @@ pub(crate) fn verify(
     let memory = memory.into_inner().unwrap_or_else(PoisonError::into_inner);
     memory.cache.save(library.work());
     let here = all.iter().all(|played| played.lacking.is_none());
-    // CI chooses its machines for the book, so a skipped chapter means that the choice was wrong.
+    // Fail in CI, whose machines are meant to support every chapter.
     if !here && std::env::var_os("CI").is_some() {
         eprintln!("error: chapters were not run on this machine, and CI is set");
         good = false;
@@ -298,7 +301,7 @@ impl Memory {
         Some(cache::key(&page.chapter, &files, &inputs, around))
     }
 
-    /// Whether a chapter passed without changes since then, and matches its record.
+    /// Whether a chapter passed before, has not changed since, and matches its record.
     fn knows(&mut self, library: &Library, page: &Page) -> bool {
         let chapter = &page.chapter;
         let key = if self.trusted { self.key(library, page) } else { None };
@@ -343,12 +346,12 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
         let recorded = record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());
         let (same, what): (Same, _) = match &block.action {
             Action::Topology { .. } => {
-                (topology::fits, "shows another cluster than the recorded one")
+                (topology::fits, "shows a cluster that differs from its record")
             }
             Action::Timeline { .. } => {
-                (timeline::same, "shows another timeline than the recorded one")
+                (timeline::same, "shows a timeline that differs from its record")
             }
-            Action::Made { .. } => (MADE, "is not what was recorded"),
+            Action::Made { .. } => (MADE, "differs from its record"),
             Action::Console(_) | Action::File(_) | Action::NotRun(_) | Action::Provenance => {
                 continue;
             }

@@ -20,7 +20,7 @@ pub(crate) fn playable(
             let drift = Drift {
                 at: page.chapter.source.at(0),
                 label: format!("chapter {}", page.chapter.name),
-                what: "could not be played".to_owned(),
+                what: "could not be run".to_owned(),
                 diff: format!("{failure:#}").lines().map(|line| format!("  {line}")).collect(),
                 next: format!("the logs of its nodes, if any, are in {}", logs.display()),
             };
@@ -89,12 +89,12 @@ mod tests {
             let [drift] = played.drifts.as_slice() else { panic!("{:?}", played.drifts) };
             assert_eq!(
                 drift.report(),
-                "drift  c.md:1  chapter one  could not be played\n  not ready after 30 s: h2 is \
+                "drift  c.md:1  chapter one  could not be run\n  not ready after 30 s: h2 is \
                  not well\n  h2 | a line\n  the logs of its nodes, if any, are in /logs/one\n"
             );
         }
         let ends = playable(&page, logs, &Options::default(), no_cluster());
-        assert!(ends.is_err(), "nobody said that others go on");
+        assert!(ends.is_err(), "by default, an error ends the run");
     }
 
     #[test]

@@ -79,8 +79,8 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     };
     let other = some(counts.other, "other differences");
     let known = all.iter().filter(|one| one.known).count();
-    let known = some(known, "chapters as in their last run");
-    let absent = some(absent.len(), "chapters impossible here");
+    let known = some(known, "unchanged chapters skipped");
+    let absent = some(absent.len(), "chapters cannot run here");
     if let Some(line) = second_try::describe(second) {
         println!("{line}");
     }

@@ -1,4 +1,4 @@
-//! Tables and properties of the pattern language.
+//! Table-driven tests and property tests of the pattern language.
 
 use proptest::prelude::*;
 
