@@ -1,4 +1,4 @@
-// Helps narrow screens. Without this script, the pages show the same text.
+// Improves the layout on narrow screens. Without this script, the pages show the same text.
 
 // On a phone, each row of a small table becomes a list. Its cells then show the header of their column.
 for (const table of document.querySelectorAll("main table:not(.fields)")) {
@@ -10,7 +10,7 @@ for (const table of document.querySelectorAll("main table:not(.fields)")) {
   }
 }
 
-// Browsers wrap lines after hyphens. An option such as `--no-agents` stays on one line.
+// Browsers wrap lines after hyphens. This loop keeps an option such as `--no-agents` on one line.
 for (const code of document.querySelectorAll("main :not(pre) > code, main pre.recorded .command")) {
   if (code.children.length > 0 || !/(^|\s)-/.test(code.textContent)) continue;
   const word = (text) => {
