@@ -29,7 +29,7 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // The rejected text is newer than the one that compiled.
+            // Keep the error: it belongs to a rejected text that is newer than this program.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -39,8 +39,8 @@ impl Agent {
         }
     }
 
-    /// Whether it is not known yet which deploy this host runs. Until then, it publishes nothing:
-    /// the exports of its last run would be withdrawn.
+    /// Whether this host still has to learn which deploy it runs. Meanwhile it must not publish,
+    /// because an empty list would withdraw the exports of its last run.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
         is_undecided && self.executor.running.generation == 0
@@ -76,7 +76,7 @@ impl Agent {
         }
     }
 
-    /// The same; returns why the program does not compile.
+    /// Compiles the program and runs the graph. The error says why the program does not compile.
     async fn compile(&mut self) -> Result<(), Vec<Diagnostic>> {
         let is_new = !self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         if is_new {
@@ -86,7 +86,7 @@ impl Agent {
         let view = self.exchange.known_exports();
         let known = self.note_completeness(&view);
         if is_new {
-            // To compile everything takes a while: other threads take the runs that wait.
+            // A full compilation is slow, so let other threads execute the waiting runs.
             self.executor.runs.hand_over();
         }
         let (exports, overrides) = (&view.exports, &self.settings.everywhere());
@@ -97,7 +97,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Runs the graph of a plan, which was made of these exports, unless it is the running one.
+    /// Runs the graph of a plan, unless that graph is already running. `view` holds the exports
+    /// that the plan was made from.
     async fn run_plan(&mut self, view: &ExportsView, plan: Plan) {
         let Plan { graph, is_whole, is_amended, messages, notes, pending_removals } = plan;
         for note in &notes {
@@ -107,7 +108,7 @@ impl Agent {
         // The engine must not converge while it expects further changes of the graph.
         self.report_completeness().await;
         if !is_amended {
-            // The list that is published now may show what is to be sealed from now on.
+            // Stop publishing from the old list: it may reveal fields that must now be sealed.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -124,7 +125,7 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // Only now it is known what this host exports to itself.
+        // Check again, now that this host knows which resources it exports to itself.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -142,7 +143,7 @@ impl Agent {
         self.graph_file.refuse(findings, digest);
     }
 
-    /// Takes the result of a read of the graph file.
+    /// Handles the result of reading the graph file.
     pub(super) async fn take_file(&mut self, loaded: Loaded) {
         let failing = self.graph_file.error.is_some();
         match loaded {
@@ -178,7 +179,8 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // Compile first if the rules differ: they decide which exports are followed.
+        // If the rules have changed, do a trial compilation first. The real compilation would
+        // change which exports this host follows.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -201,27 +203,29 @@ impl Agent {
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // The text was read again, so it is another program for the planner.
+                // The revert may have parsed the old text again. Tell the planner that the program
+                // is still the same.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
         }
     }
 
-    /// Compiles the program without any effect.
+    /// Checks whether the program compiles, without changing any state.
     fn try_out(&self) -> Result<(), Vec<Diagnostic>> {
         let (view, overrides) = (self.exchange.tasks.exports.borrow(), &self.settings.everywhere());
         let (program, Exchange { me, site, .. }) = (self.graph_file.program(), &self.exchange);
-        // These need not be the exports that the program asks for.
+        // The view may lack exports that the new rules select, so it counts as incomplete.
         let (exports, known) = (&view.exports, KnownExports::default());
         let input = Input { program, me, site, exports, known, overrides };
         self.desired.planner.clone().step(self.executor.clock.start.elapsed(), input).map(drop)
     }
 
-    /// Applies an edit. Only the resources that it touches are compiled, if it concerns no others.
+    /// Applies an edit. If it affects no other resources, only the edited resources are compiled.
     async fn take_edit(&mut self, edit: Edit, text: String) {
         let everywhere = self.settings.everywhere();
-        // Rules compare their exports with all resources of the file.
+        // A file with collect rules needs a full compilation, because the rules compare their
+        // exports with all resources of the file.
         let alone = self.graph_file.program().collect.is_empty();
         let amended = (alone && edit.in_place)
             .then(|| self.desired.planner.amend(&edit.resources, &everywhere))
@@ -268,7 +272,7 @@ impl Agent {
         if !program.collect.is_empty() || (relabelled && depends_on_labels(program)) {
             return self.apply_desired().await;
         }
-        // Also without exports: those of an earlier run have to be withdrawn.
+        // Publish even an empty list, to withdraw the exports of an earlier run.
         self.publish_own();
         self.exports_changed().await;
     }
@@ -286,7 +290,7 @@ impl Agent {
         self.exchange.follow(self.graph_file.program());
     }
 
-    /// Records the collected resources, in the state directory as well.
+    /// Records the collected resources in memory and in the state directory.
     async fn note_collected(
         &mut self,
         view: &ExportsView,
@@ -311,14 +315,14 @@ impl Agent {
         self.note_certainty();
     }
 
-    /// Tells runs whether paths that the graph does not name certainly belong to no resource.
+    /// Updates whether runs may assume that a path outside the graph belongs to no resource.
     fn note_certainty(&mut self) {
         let collects = !self.graph_file.program().collect.is_empty();
         let sure = self.desired.collected_before.is_sure(collects);
         self.executor.surroundings.is_graph_sure = sure;
     }
 
-    /// Returns how complete the known exports are that the rules select from.
+    /// Returns whether this host knows all exports that its rules select from.
     fn note_completeness(&mut self, view: &ExportsView) -> KnownExports {
         let clock = self.executor.clock;
         let completeness = &mut self.desired.completeness;
@@ -332,8 +336,8 @@ impl Agent {
         KnownExports { now, once: read && settled }
     }
 
-    /// Notes whether a graph that is made of these exports lacks nothing, as a resource that purges
-    /// has to know. True if the graph before it did lack something, and this one does not.
+    /// Records whether the graph for these exports is complete. Resources with `purge` wait for a
+    /// complete graph. Returns true if the graph has just become complete.
     fn completes(&mut self, view: &ExportsView, withheld: bool) -> bool {
         let program = self.graph_file.program();
         let completeness = &mut self.desired.completeness;
@@ -353,7 +357,8 @@ impl Agent {
         lacked && whole
     }
 
-    /// The running graph is the one that was judged. Resources that waited for a whole one run.
+    /// Acts on the result of `completes`, once the checked graph is running. If the graph has just
+    /// become complete, runs the resources that were waiting for it.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

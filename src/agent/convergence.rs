@@ -20,7 +20,7 @@ pub(super) struct Convergence {
     failed: Mutex<FailedResources>,
 }
 
-/// The names of failed resources. They are only listed again after another run.
+/// The cached names of failed resources. The list is rebuilt only after another run.
 #[derive(Default)]
 struct FailedResources {
     /// The generation of the graph, and how many runs had ended.
@@ -48,8 +48,8 @@ impl Default for Convergence {
 }
 
 impl Agent {
-    /// Reports to the engine whether all exports and disk writes are complete, if that has
-    /// changed. The convergence timer starts only when they are.
+    /// Tells the engine whether all exports and disk writes are complete, each time the answer
+    /// changes. The convergence timer starts only when they are complete.
     pub(super) async fn report_completeness(&mut self) {
         let complete = self.has_exchanged() && self.is_on_disk() && self.is_deploy_saved();
         if complete != self.convergence.is_complete {
@@ -142,8 +142,8 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // Until the deploy of this host is known, the record of its last run stays, unless the host
-        // has to report why it runs none.
+        // Keep the record of the last run until this host knows its deploy. The exception is a
+        // rejected deploy, which the host has to report.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;
@@ -153,8 +153,8 @@ impl Agent {
         self.exchange.publish_convergence(record.with_deploy(self.deploy_status()));
     }
 
-    /// Describes which deploy this host runs, and what failed. Failures are only listed once it has
-    /// converged, because they may be temporary before.
+    /// Describes which deploy this host runs, and which resources failed. Failures are listed only
+    /// after convergence, because earlier failures may be temporary.
     pub(super) fn deploy_status(&self) -> DeployStatus {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
         let failures = if follows && self.has_settled() { engine.bad() } else { 0 };
@@ -177,7 +177,7 @@ impl Agent {
     /// Logs that the agent has converged. Returns an event for the engine if the agent then exits.
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
-        // New exports have to be taken first.
+        // The agent has not converged until it has applied the new exports.
         let more = quiet && self.exchange.has_new_exports();
         if quiet == self.convergence.is_logged || more {
             return None;

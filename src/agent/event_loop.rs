@@ -1,4 +1,4 @@
-//! The agent's loop: waits for the next event and hands it to the part that it concerns.
+//! The agent's loop: waits for the next event and passes it to the responsible component.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ use crate::engine::Event;
 use crate::store::Store;
 
 /// How many events the loop handles before it lets other tasks run. The thread that polls the loop
-/// may have runs of resources to do.
+/// may also have resources to run.
 const ROUNDS: u32 = 64;
 /// How long the first graph waits for the labels of this host if templates use them. Usually they
 /// are in the state directory.
 const SITE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A running agent: seven parts, none of which holds another one, and what all of them need.
+/// A running agent: its components and their shared data. No component owns another.
 pub(super) struct Agent {
     pub(super) settings: Settings,
     pub(super) state_dir: Arc<Path>,
@@ -43,7 +43,7 @@ pub(super) struct Agent {
 
     pub(super) graph_file: GraphFile,
     pub(super) exchange: Exchange,
-    /// Only for agents without a graph file of their own, in a cluster.
+    /// Follows deploys. Set only if the agent is in a cluster and has no graph file of its own.
     pub(super) deploys: Option<DeployFollower>,
     pub(super) desired: DesiredState,
     pub(super) executor: Executor,
@@ -52,7 +52,7 @@ pub(super) struct Agent {
     pub(super) requests: Requests,
 
     pub(super) signals: Signals,
-    /// Orders of other hosts and of people.
+    /// Commands to stop or restart, from other hosts and from operators.
     pub(super) orders: mpsc::Receiver<AgentOrder>,
 }
 
@@ -80,7 +80,7 @@ impl Agent {
         let mut rounds = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
             let due = self.next_due();
-            // Whatever is not chosen loses nothing: it is there in the next round.
+            // All branches are cancel-safe: an event that is not selected stays for the next round.
             let event = tokio::select! {
                 event = self.executor.next() => LoopEvent::Executor(event),
                 loaded = self.graph_file.next() => LoopEvent::FileRead(loaded),
@@ -120,7 +120,7 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
-            // These matter for convergence alone, which is checked after each event.
+            // These events only affect convergence, which is checked after each event.
             LoopEvent::Exchange(ExchangeEvent::Published)
             | LoopEvent::Cluster
             | LoopEvent::Deploy(DeployEvent::Saved) => {}
@@ -183,7 +183,7 @@ impl Agent {
         self.feed_all(event).await;
     }
 
-    /// Does what follows from the executor's work for the other parts.
+    /// Passes the executor's results on to the other components.
     async fn follow_up(&mut self) {
         self.publish_turns();
         let news = self.executor.take_news();
@@ -191,7 +191,8 @@ impl Agent {
         if *is_graph_file_touched {
             self.graph_file.read_again();
         }
-        // With `--converged-exit`, an agent that never converges would not exit.
+        // After a failed sync, the agent never converges. With `--converged-exit`, it must
+        // therefore exit here.
         let exits = self.settings.converged.is_some_and(|one| one.exit);
         if news.has_watcher_ended || (news.has_sync_failed && exits) {
             let event = self.shutdown.end(EXIT_FAILED);
@@ -203,7 +204,7 @@ impl Agent {
         }
     }
 
-    /// Feeds the engine.
+    /// Sends an event to the engine.
     pub(super) async fn feed(&mut self, event: Event) {
         self.executor.feed(event).await;
         self.publish_turns();
@@ -225,7 +226,7 @@ impl Agent {
     }
 }
 
-/// Waits for the next deploy; for ever if the agent follows none.
+/// Waits for the next deploy. Never returns if the agent does not follow deploys.
 async fn next_deploy(deploys: &mut Option<DeployFollower>) -> DeployEvent {
     match deploys {
         Some(deploys) => deploys.next().await,
@@ -233,7 +234,7 @@ async fn next_deploy(deploys: &mut Option<DeployFollower>) -> DeployEvent {
     }
 }
 
-/// Waits for that moment, or for ever.
+/// Waits until `at`. Never returns if `at` is `None`.
 pub(super) async fn until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
@@ -241,7 +242,7 @@ pub(super) async fn until(at: Option<Instant>) {
     }
 }
 
-/// Waits until the cluster looks different; for ever without one.
+/// Waits until the cluster status changes. Never returns on a standalone agent.
 async fn changed(cluster: &mut Option<watch::Receiver<ClusterStatus>>) {
     if let Some(cluster) = cluster
         && cluster.changed().await.is_ok()

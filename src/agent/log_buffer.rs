@@ -10,7 +10,7 @@ use std::mem;
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
-    /// This thread's lines, while it combines them.
+    /// The buffered lines of this thread; `None` while it writes them directly.
     static LINES: RefCell<Option<Vec<u8>>> = const { RefCell::new(None) };
 }
 
@@ -39,7 +39,7 @@ impl Write for LogBuffer {
     }
 }
 
-/// Combines the lines of this thread until it is dropped, and then writes them.
+/// A guard that buffers this thread's log lines, and writes them when it is dropped.
 #[derive(Debug)]
 pub(super) struct BufferedLines(());
 

@@ -70,7 +70,7 @@ pub fn run(settings: Settings) -> u8 {
             return EXIT_FAILED;
         }
     };
-    // As a task, the event loop often shares a thread with the tasks that wake it.
+    // Spawn the event loop as a task, so that it often shares a thread with the tasks that wake it.
     let agent = runtime.spawn(startup::run(settings));
     let end = runtime.block_on(agent).unwrap_or_else(|failure| {
         tell(format_args!("error: the agent failed unexpectedly: {failure}\n"));

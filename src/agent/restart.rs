@@ -1,7 +1,7 @@
-//! Restarts the agent in its own process with the same arguments. If the program file was replaced,
-//! the new version starts.
+//! Restarts the agent in the same process with the same arguments. If the program file was
+//! replaced, the new version starts.
 //!
-//! Before that, the etcd process has ended, and the system closes all open files. A requested
+//! The etcd process has ended before the restart, and the system closes all open files. A requested
 //! recovery of the cluster also happens here, while no agent uses the state directory.
 
 use std::os::unix::process::CommandExt;
@@ -12,7 +12,7 @@ use super::{EXIT_FAILED, tell, temporary_state};
 use crate::cluster::shell::{AgentOrder, recovery};
 use crate::ident::HostName;
 
-/// The system adds this to the path of a program that was replaced.
+/// The system adds this suffix to the path of a program that was replaced.
 const REPLACED: &str = " (deleted)";
 
 /// Replaces this process with a new agent. Returns an exit code if that fails.

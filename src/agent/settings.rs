@@ -98,9 +98,9 @@ pub enum Input {
 /// When the agent has converged, and whether it exits then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Converged {
-    /// How long nothing may happen before the agent has converged.
+    /// How long the agent must be idle to count as converged.
     pub after: Duration,
-    /// Exit after that.
+    /// Exit once the agent has converged.
     pub exit: bool,
 }
 
@@ -142,8 +142,8 @@ impl Surroundings {
     }
 
     /// The default state directory of `host`. Its path contains the host name, so that several
-    /// agents on one machine need no flags. A systemd service has its own directory. If only an
-    /// agent outside of the service has left state there, the service takes it over.
+    /// agents on one machine need no flags. A systemd service has its own directory. If the only
+    /// state there comes from an agent that ran outside the service, the service uses that state.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

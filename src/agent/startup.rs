@@ -46,7 +46,7 @@ pub(super) enum End {
     Exit(u8),
     /// The agent restarts with the same arguments.
     Restart {
-        /// The order that caused the restart.
+        /// The command that caused the restart.
         order: cluster::AgentOrder,
         /// The state directory.
         folder: PathBuf,
@@ -91,8 +91,8 @@ pub(super) async fn run(settings: Settings) -> End {
 
 /// Reads the first graph. The error lists all mistakes in it.
 ///
-/// The thread that reads it also starts the agent, which reuses the memory that reading frees. On
-/// another thread, ten thousand files would take 34 MiB more.
+/// Call this on the thread that starts the agent, so that the agent reuses the memory that the
+/// parser frees. On another thread, ten thousand files would take 34 MiB more.
 fn first_source(settings: &Settings) -> Result<ParsedFile, String> {
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
@@ -133,7 +133,7 @@ enum Membership {
 }
 
 impl Membership {
-    /// Orders for this agent. A standalone agent gets none.
+    /// Returns the receiver of commands for this agent. A standalone agent gets no commands.
     fn take_orders(&mut self) -> mpsc::Receiver<cluster::AgentOrder> {
         match self {
             Membership::Cluster(handle) => {
@@ -253,14 +253,15 @@ impl RunningAgent {
     /// Runs the agent's loop, and then stops the exchange and the membership.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // Threads that end runs also poll the loop. After the loop, only this task continues.
+        // Threads that finish runs also poll the loop. After the loop, only this task continues.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
             self
         });
         self = relay.await;
-        // Dropped in the opposite order: the socket goes before its temporary directory.
+        // Variables are dropped in reverse order, so the socket is removed before its temporary
+        // directory.
         let RunningAgent { temporary, agent, membership, .. } = self;
         let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
             agent;
@@ -390,8 +391,8 @@ async fn membership(
     Ok((Membership::Cluster(Box::new(handle)), store, folder))
 }
 
-/// Explains a state directory of another host: if the user chose no host name, the machine was
-/// renamed.
+/// Refines the error that the state directory belongs to another host. If the user chose no host
+/// name, the cause is that the machine was renamed.
 fn explain_new_name(
     settings: &Settings,
     refusal: crate::cluster::StartError,

@@ -1,5 +1,5 @@
-//! Reports to systemd how far the agent is, if it runs as a service with `Type=notify`. Elsewhere
-//! the reports go nowhere.
+//! Reports the agent's start and stop to systemd, if the agent runs as a service with
+//! `Type=notify`. Otherwise, the reports have no effect.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use sd_notify::NotifyState;
 /// to wait, but it must not delay a boot or an upgrade of the package.
 const LONGEST_START: Duration = Duration::from_secs(20);
 
-/// Waits for the start of the agent, and reports when it is done or takes long. A refused start is
-/// not reported: systemd sees the exit code.
+/// Waits for the agent to start. Reports readiness after the start, or after `LONGEST_START` at the
+/// latest. A failed start is not reported, since systemd sees the exit code.
 pub(super) async fn report_start<T, E>(start: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let mut start = std::pin::pin!(start);
     let started = match tokio::time::timeout(LONGEST_START, &mut start).await {

@@ -22,7 +22,7 @@ const MARK: &str = "temporary";
 /// Passes the directory to the agent that replaces this one in the same process.
 pub(super) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
 
-/// Attempts to remove a directory: a task that is still ending can add a file.
+/// How many times to try removing a directory. A task that is still ending can add a file to it.
 const TRIES: usize = 3;
 
 /// A state directory that is removed on drop.
@@ -30,7 +30,7 @@ const TRIES: usize = 3;
 pub(super) struct TemporaryState(PathBuf);
 
 impl TemporaryState {
-    /// Creates a directory, or takes over the one of the previous agent in this process.
+    /// Creates a directory, or reuses the directory of the previous agent in this process.
     pub(super) fn of(host: &HostName) -> io::Result<Self> {
         if let Some(folder) =
             handed_over(std::env::var_os(STATE_DIR_VARIABLE).as_deref(), std::process::id())

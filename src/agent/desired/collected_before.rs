@@ -18,12 +18,12 @@ const OTHERS: &str = "others";
 /// The line for resources that rules of `--collect` have selected.
 const RULES: &str = "--collect";
 
-/// The resources that this host has collected with its state directory so far.
+/// The sources that this host has collected from since its state directory was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectedBefore {
-    /// Whether there were exports of other hosts.
+    /// Whether this host has collected exports of other hosts.
     others: bool,
-    /// Whether rules of `--collect` selected any.
+    /// Whether rules of `--collect` have selected any exports.
     by_option: bool,
     /// Whether the agent now runs without `--collect`.
     without_option: bool,

@@ -14,12 +14,12 @@ use crate::graph::Program;
 /// and to learn which hosts have proved their names.
 const SETTLING: Duration = Duration::from_secs(5);
 
-/// The known data when the graph was made.
+/// How complete the exports were when the graph was made.
 #[derive(Default)]
 pub(in crate::agent) struct Completeness {
     /// Topics that were completely known at least once.
     known_once: BTreeSet<ExportTopic>,
-    /// When the program was loaded, or when the agent first followed the store with it.
+    /// When the program was loaded or the store became available, whichever was later.
     pub(in crate::agent) taken: Option<Instant>,
     /// Whether the agent followed the store when it last checked the exports.
     is_live: bool,
@@ -36,7 +36,7 @@ impl Completeness {
     pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
         let live = view.state == StoreState::Live;
         if live && !self.is_live {
-            // No exports could arrive before this.
+            // Restart the wait, since no exports could arrive while the store was unavailable.
             self.taken = Some(Instant::now());
         }
         self.is_live = live;

@@ -1,4 +1,4 @@
-//! The resources that should run on this host, and how complete the exports behind them are.
+//! The resources that should run on this host, and whether all exports for them are known.
 
 pub(crate) mod collected_before;
 mod completeness;
@@ -22,7 +22,7 @@ pub(super) struct DesiredState {
     pub(super) planner: Planner,
     /// The messages of the rules about exports that are not applied.
     pub(super) messages: Vec<String>,
-    /// The resources that the next run must remove if no host exports them by then, as stored.
+    /// The saved list of resources that the next agent run must remove if no host exports them.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the store when the exports were read.
     pub(super) store_state: StoreState,

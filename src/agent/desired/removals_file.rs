@@ -1,6 +1,6 @@
-//! Stores pending removals in the state directory. These are resources of rules with `gone:
-//! remove`, which the next agent run must remove if no host exports them by then. The file does not
-//! exist if the store ends with the agent. A run with `noop` does not write it.
+//! Stores pending removals in the state directory. These are resources of rules with
+//! `gone: remove`, which the next agent run must remove if no host exports them by then. The file
+//! does not exist if the store is only in memory. A run with `noop` does not write it.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! A step amends the graph of the last one where it can: that has to give what compiling everything
-//! gives.
+//! The planner amends the previous graph where possible. These tests check that a full compilation
+//! gives the same result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,15 +75,15 @@ fn step_gives_the_same_as_compiling_everything() {
         ("nothing", vec![a("x"), export("h2", "b", "x")], true),
         ("a value", vec![a("y"), export("h2", "b", "x")], true),
         (
-            "an exporter more who agrees",
+            "another host exports the same content",
             vec![a("x"), export("h2", "b", "x"), export("h3", "a", "x")],
             false,
         ),
-        ("one who does not", vec![a("x"), export("h2", "b", "x"), export("h3", "a", "y")], true),
-        ("an export more", vec![a("x"), export("h2", "b", "x"), export("h2", "c", "x")], false),
-        ("an export less", vec![a("x")], false),
+        ("other content", vec![a("x"), export("h2", "b", "x"), export("h3", "a", "y")], true),
+        ("an added export", vec![a("x"), export("h2", "b", "x"), export("h2", "c", "x")], false),
+        ("a withdrawn export", vec![a("x")], false),
         (
-            "one that the local resource wins over",
+            "a local resource overrides the export",
             vec![a("x"), export("h2", "b", "x"), export("h2", "mine", "y")],
             true,
         ),
@@ -137,7 +137,7 @@ fn edited_resource_amends_the_graph_of_the_last_step() {
     let (mut planner, overrides) = (Planner::default(), Overrides::default());
     old.step(&mut planner, &[], &overrides);
     let edited = &new.program.resources[..1];
-    let amended = planner.amend(edited, &overrides).expect("it concerns nobody else");
+    let amended = planner.amend(edited, &overrides).expect("the edit is isolated");
     let next = new.step(&mut planner, &[], &overrides);
     assert!(Arc::ptr_eq(&next.graph, &amended), "a step finds nothing left to do");
     let whole = new.step(&mut Planner::default(), &[], &overrides);

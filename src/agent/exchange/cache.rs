@@ -27,8 +27,8 @@ use crate::state_file::{Survives, write_from_task};
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// How many times longer than a write the pause after it is, within these limits. Each change
-/// writes the whole file.
+/// The pause after a write is its duration times this factor, within the limits of `PAUSE`. Writes
+/// are expensive, because each one replaces the whole file.
 const PAUSE_FACTOR: u32 = 4000;
 
 #[derive(Serialize, Deserialize)]
@@ -136,7 +136,7 @@ fn written(view: &ExportsView, store: Option<u64>) -> CacheFile {
     CacheFile { v: 1, store, revision: view.revision, since: super::unix_now(), slots, exports }
 }
 
-/// Writes the file after changes, and once more when it is cancelled.
+/// Writes the file after changes, and once more when the task is cancelled.
 pub(super) async fn run(
     state_dir: PathBuf,
     store: Arc<dyn crate::store::Store>,
@@ -160,7 +160,7 @@ pub(super) async fn run(
         if ending {
             return;
         }
-        // If it was cancelled, the next round notices that.
+        // If the task is cancelled during the pause, the next iteration handles the cancellation.
         timeout((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1), cancel.cancelled())
             .await
             .ok();

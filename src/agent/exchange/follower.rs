@@ -25,11 +25,11 @@ use crate::ident::HostName;
 use crate::store::follow::{FollowEvent, follow};
 use crate::store::{Change, LeaseId, Store};
 
-/// How many messages wait. Each followed prefix has a queue of its own as well.
+/// The capacity of the shared message queue. Each followed prefix also has its own queue.
 const QUEUE: usize = 16;
 
-/// How long to wait for the remaining exports of a host that is gone, since no other host writes
-/// them.
+/// How long to wait for the missing exports of a host that is gone. The wait is limited, because no
+/// other host will write them.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// This host's records in the store, for the publisher.
@@ -43,7 +43,7 @@ pub(super) struct OwnRecords {
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The topics whose own records are known, with the latest revision of each.
+    /// The topics in which this host's records are known, with the latest revision of each topic.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether the records match the summary in the publisher record.
     pub(super) whole: bool,
@@ -71,7 +71,7 @@ struct FollowedPrefix {
     prefix: String,
     /// Identifies this subscription. An earlier one may still have messages in the queue.
     number: u64,
-    /// Whether it has been read completely.
+    /// Whether the prefix has been read completely.
     complete: bool,
     /// Whether the store answers.
     answers: bool,
@@ -135,7 +135,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// `known` is the version of the store that an earlier run has seen.
+    /// Creates a follower. `known` is the version of the store that an earlier run saw.
     pub(super) fn new(
         store: Arc<dyn Store>,
         host: HostName,
@@ -246,7 +246,7 @@ impl Follower {
         self.parts.insert(of, part);
     }
 
-    /// Applies which hosts are decommissioned.
+    /// Updates the set of decommissioned hosts from the site data.
     fn apply_site(&mut self) {
         let grants = Arc::clone(&self.channels.granted.borrow_and_update());
         let gone = grants.decommissioned();
@@ -298,8 +298,8 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // This host's records depend on whether the store answers, even if only records of other
-        // hosts have changed.
+        // A lost or restored connection also affects the state of this host's records, even if the
+        // message is about other hosts.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -385,7 +385,8 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Exports may only seem to be missing while some topics have not been read.
+            // Wait until all topics have been read. Before then, unread exports look as if they
+            // were missing.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);
             }
@@ -448,7 +449,7 @@ impl Follower {
         self.send_view(update, has_changed);
     }
 
-    /// `has_changed` is true if the exports differ from those in the view.
+    /// Sends an updated view. `has_changed` says whether the exports differ from the last view.
     fn send_view(&mut self, update: ViewUpdate, has_changed: bool) {
         let ViewUpdate { state, revision, slots, doubt, partial } = update;
         let (hosts, digest) = match &doubt {
@@ -491,7 +492,7 @@ struct ViewUpdate {
     partial: bool,
 }
 
-/// Why the store does not seem to be the known one.
+/// Returns a message if the store seems to have been replaced or rolled back.
 fn doubt(known: StoreVersion, now: StoreVersion) -> Option<String> {
     let next = "keeping the last exports; to use this store, run `quorate collect accept --store`";
     if known.store.is_some() && now.store.is_some() && known.store != now.store {

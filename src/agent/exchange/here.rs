@@ -20,24 +20,24 @@ use crate::matching::ThisHost;
 /// The agent's side of the exchange.
 pub(in crate::agent) struct Exchange {
     pub(in crate::agent) tasks: ExchangeTasks,
-    /// The site as it is followed.
+    /// The latest site data.
     sites: watch::Receiver<Arc<Site>>,
-    /// The site as the running graph knows it.
+    /// The site data that the running graph was made from.
     pub(in crate::agent) site: Arc<Site>,
     /// This host, with its labels.
     pub(in crate::agent) me: ThisHost,
     /// The convergence records of other hosts.
     pub(in crate::agent) heard: watch::Receiver<BTreeMap<HostName, ConvergenceRecord>>,
-    /// Nothing is published.
+    /// Whether `--noop` prevents publishing.
     noop: bool,
     /// How many exports this host wants to publish.
     pub(in crate::agent) wanted: usize,
-    /// Exports that wait for the turn of their resource, with their place in the list that is
-    /// published.
+    /// Exports that wait for their resource to start running, with their index in the published
+    /// list.
     awaited: HashMap<ResourceId, usize>,
 }
 
-/// Something in the exchange differs.
+/// The part of the exchange that has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::agent) enum ExchangeEvent {
     /// The exports of all hosts.
@@ -61,7 +61,7 @@ impl Exchange {
         Exchange { tasks, sites, site, me, heard, noop, wanted: 0, awaited }
     }
 
-    /// The next event. Dropping the future loses nothing.
+    /// Waits for the next event. Dropping the future loses no event.
     pub(in crate::agent) async fn next(&mut self) -> ExchangeEvent {
         tokio::select! {
             Ok(()) = self.tasks.exports.changed() => ExchangeEvent::Exports,
@@ -71,8 +71,8 @@ impl Exchange {
         }
     }
 
-    /// Waits for the labels of this host if the program has templates, and for no longer than
-    /// `patience`. Returns whether they are known now and were not taken yet.
+    /// If the program has templates, waits up to `patience` for the labels of this host. Returns
+    /// true if the labels are now known and still have to be applied.
     pub(in crate::agent) async fn knows_site_within(
         &mut self,
         program: &Program,
@@ -83,7 +83,7 @@ impl Exchange {
         needed && matches!(tokio::time::timeout(patience, complete).await, Ok(Ok(_)))
     }
 
-    /// Takes the current labels and policy. Returns true if the labels of this host differ.
+    /// Switches to the latest labels and policy. Returns true if this host's labels have changed.
     pub(in crate::agent) fn take_site(&mut self) -> bool {
         self.site = Arc::clone(&self.sites.borrow_and_update());
         let labels = self.site.labels(&self.me.host);
@@ -92,7 +92,7 @@ impl Exchange {
         relabelled
     }
 
-    /// Everything is known about the site that decides what this program does.
+    /// Whether all site data that this program depends on is known.
     pub(in crate::agent) fn knows_site_for(&self, program: &Program) -> bool {
         self.site.complete || !depends_on_labels(program)
     }
@@ -106,7 +106,7 @@ impl Exchange {
         }
     }
 
-    /// The exports differ from those that were taken last.
+    /// Whether the exports have changed since the agent last read them.
     pub(in crate::agent) fn has_new_exports(&self) -> bool {
         self.tasks.exports.has_changed().unwrap_or(false)
     }
@@ -121,14 +121,14 @@ impl Exchange {
         });
     }
 
-    /// Publishes this list. A resource that `had_its_turn` is published now, each other one when
-    /// [`Exchange::turns_came`] names it.
+    /// Publishes these exports. If `had_its_turn` returns false for a resource, its export waits
+    /// until the resource is passed to [`Exchange::turns_came`].
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,
         had_its_turn: impl Fn(&ResourceId) -> bool,
     ) {
-        // Two equal exports of one name are one record.
+        // Equal exports with the same name count once, since they share a record.
         let names = own.iter().map(|one| (&one.channel, &one.kind, &one.name));
         self.wanted = names.collect::<BTreeSet<_>>().len();
         self.awaited.clear();
@@ -136,7 +136,7 @@ impl Exchange {
             one.awaits = one.awaits.take().filter(|id| !had_its_turn(id));
             self.awaited.extend(one.awaits.clone().map(|id| (id, at)));
         }
-        // An export that the site forbids must not be in the store for a moment, either.
+        // Wait for the site data, so that a forbidden export never reaches the store.
         let own = self.site.complete.then_some(own);
         self.tasks.publish.send_if_modified(|before| {
             let differs = *before != own;
@@ -145,17 +145,17 @@ impl Exchange {
         });
     }
 
-    /// How many exports wait for the turn of their resource.
+    /// How many exports wait for their resource to start running.
     pub(in crate::agent) fn awaited(&self) -> usize {
         self.awaited.len()
     }
 
-    /// Publishes nothing more of the present list, since another one follows.
+    /// Drops the waiting exports of the current list, which is about to be replaced.
     pub(in crate::agent) fn forget_awaited(&mut self) {
         self.awaited.clear();
     }
 
-    /// Publishes the exports that waited for the turn of these resources.
+    /// Publishes the exports that waited for these resources to start running.
     pub(in crate::agent) fn turns_came(&mut self, ids: &[ResourceId]) {
         let ready: Vec<usize> = ids.iter().filter_map(|id| self.awaited.remove(id)).collect();
         if ready.is_empty() {
@@ -177,18 +177,18 @@ impl Exchange {
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
     }
 
-    /// All that the rules select from was read, and the set of every host is whole.
+    /// Whether all topics that the rules need have been read, and each host's exports are complete.
     pub(in crate::agent) fn hears_all(&self) -> bool {
         self.hears(&self.tasks.exports.borrow())
     }
 
-    /// The same of an earlier view.
+    /// Like [`Exchange::hears_all`], but for the given view.
     pub(in crate::agent) fn hears(&self, view: &ExportsView) -> bool {
         let wanted = self.tasks.follower.interest.borrow().as_ref().map(Interest::slots);
         wanted.is_some_and(|slots| slots.is_subset(&view.slots)) && !view.partial
     }
 
-    /// Whether this view contains this host's own exports in the slots that the host follows.
+    /// Whether this view contains this host's own exports in the topics that the host follows.
     pub(in crate::agent) fn hears_itself(&self, view: &ExportsView, program: &Program) -> bool {
         if self.noop {
             return true;
@@ -205,9 +205,9 @@ impl Exchange {
         expected.all(|one| there.contains(&(&one.channel, &one.kind, &one.name)))
     }
 
-    /// Whether the store has all exports of this host, and its own rules have processed them with
-    /// all others that they select from. An export that cannot be published does not count; the log
-    /// shows why.
+    /// Whether the store has all exports of this host, and the host has read back the exports that
+    /// its own rules select from. An export that cannot be published does not count; the log shows
+    /// why.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

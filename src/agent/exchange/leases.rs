@@ -12,7 +12,7 @@ use crate::exchange::records::keys;
 use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
-/// The longest time between two refreshes of a lease. Exports end too early by at most this time.
+/// The longest time between two refreshes of a lease. Exports can expire up to this much too early.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.
@@ -74,7 +74,7 @@ impl Leases {
         self.kept.insert(seconds, (lease, Instant::now() + pause));
     }
 
-    /// All leases, to be revoked.
+    /// Returns all leases, so that the caller can revoke them.
     pub(super) fn leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
         self.kept.values().map(|(lease, _)| *lease)
     }

@@ -80,7 +80,7 @@ pub struct ExportsView {
     /// A digest of all exports. It is equal on hosts that have seen the same exports, whatever they
     /// follow.
     pub digest: String,
-    /// Since when the view is not current, in seconds since 1970.
+    /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,
     /// Why the store is not trusted.
     pub doubt: Option<String>,
@@ -111,11 +111,11 @@ impl Default for ExportsView {
 /// The state of this host's own exports.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PublishView {
-    /// How many of them are in the store now.
+    /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many of these are older versions, because the resource has not run yet.
+    /// How many stored exports are older versions, because their resource has not run yet.
     pub stays: usize,
-    /// Problems such as `XE05 …`, or what `--noop` prevents.
+    /// Problems such as `XE05 …`, or the changes that `--noop` prevents.
     pub messages: Vec<String>,
     /// Whether the problem may be temporary, so that publishing is retried.
     pub retrying: bool,
@@ -142,27 +142,27 @@ pub struct FollowerSettings {
 #[derive(Debug)]
 pub struct ExchangeTasks {
     /// The exports to publish. `None` until the first graph is known, so that nothing is withdrawn
-    /// before.
+    /// too early.
     pub publish: watch::Sender<Option<Vec<WantedExport>>>,
     /// Settings of the follower.
     pub follower: FollowerSettings,
-    /// The exports of all hosts. Changes only if they differ.
+    /// The exports of all hosts. The receiver is notified only of real changes.
     pub exports: watch::Receiver<ExportsView>,
     /// How far this host has converged, once that is known.
     pub convergence: watch::Sender<Option<ConvergenceRecord>>,
     /// The state of this host's own exports.
     pub published: watch::Receiver<PublishView>,
-    /// Decrypts the fields that other hosts seal for this one.
+    /// Decrypts the fields that other hosts seal for this host.
     pub key: Option<Arc<PrivateKey>>,
     cancel: CancellationToken,
     withdraw: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Starts the exchange of `host` over `store`. `state_dir` keeps the exports of the last run, and
-/// an identity with which an agent that restarts within 60 s continues its presence. With `noop`,
-/// nothing is written. `granted` includes the revision at which etcd authentication was enabled:
-/// older records are written again.
+/// Starts the exchange of `host` over `store`. `state_dir` holds the exports of the last run and
+/// the agent's identity. With this identity, an agent that restarts within 60 s keeps its presence.
+/// With `noop`, nothing is written. `granted` includes the revision at which etcd authentication
+/// was enabled: older records are written again.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,
@@ -273,7 +273,7 @@ pub(crate) fn exports_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Expor
     for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
         roster.replace(prefix, snapshot);
     }
-    // Include what a host has written so far, even if it has not finished.
+    // Include the exports of hosts that have not finished publishing.
     let open: Vec<HostName> = roster.incomplete().map(|(host, _)| host.clone()).collect();
     for host in open {
         roster.accept(&host);

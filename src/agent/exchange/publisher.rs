@@ -32,15 +32,16 @@ use crate::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
 
 /// How long exports stay after their host is gone: enough for a restart or an upgrade of the agent.
 const TTL: Duration = Duration::from_secs(60);
-/// Allows three attempts before the lease expires.
+/// The time between two refreshes of the lease. It allows three attempts before the lease expires.
 const REFRESH: Duration = Duration::from_secs(20);
 /// The pause after an error. The store does not report when it can be written again.
 const RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two records about this host's convergence.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// Work that ends within this time is not reported.
+/// If the host is busy for less than this time, its convergence record does not change.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
-/// The time limit for a call. Its effect becomes visible in the store if it was successful.
+/// The time limit for a call to the store. If a call times out but succeeds, the follower still
+/// reports its effect.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct Publisher {
@@ -78,11 +79,11 @@ struct PublisherState {
     clean: bool,
     /// The last record about this host's convergence, with its lease and time.
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
-    /// The revision of this record.
+    /// The revision of the last convergence record.
     convergence_written: i64,
-    /// How often the connection had been lost when this record was known to be in the store.
+    /// The number of lost connections when the convergence record was last confirmed in the store.
     losses: u64,
-    /// Since when another record is pending, and since when the host has had work.
+    /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
@@ -111,7 +112,7 @@ impl Publisher {
             && let Err(error) =
                 with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
         {
-            tracing::debug!(%error, "the record of this host stays");
+            tracing::debug!(%error, "cannot remove this host's convergence record");
         }
         for lease in state.lease.into_iter().chain(state.lifetimes.leases()) {
             if let Err(error) = with_timeout(self.store.revoke(lease)).await {
@@ -224,7 +225,7 @@ impl Publisher {
                     Some(wanted) => self.publish(state, own, wanted, &guard, &session).await,
                     None => Ok(None),
                 };
-                // An error of one must not prevent the other.
+                // Publish the key even if publishing the exports has failed.
                 let shown = self.publish_key(state, sealer, &guard).await;
                 let lives = lives?;
                 self.check_convergence(state, own.losses).await?;
@@ -275,15 +276,15 @@ impl Publisher {
         if let Some(why) = why.as_ref().filter(|why| state.key_error.as_ref() != Some(*why)) {
             tracing::warn!(
                 error = %why,
-                "cannot publish the public key, retrying; other hosts need it to seal for this one"
+                "cannot publish the public key, retrying; other hosts need it to seal for this host"
             );
         }
         state.key_error = why;
         again
     }
 
-    /// Looks for the last convergence record after the connection was lost: a restored store may
-    /// have an older one.
+    /// Checks after a lost connection whether the store still has the last convergence record. A
+    /// restored store may have an older record.
     async fn check_convergence(
         &self,
         state: &mut PublisherState,
@@ -301,8 +302,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes how far this host has converged, if its presence still has this revision. A host that
-    /// changes often between idle and busy limits the number of writes.
+    /// Writes this host's convergence record if its presence still has `revision`. The rate of
+    /// writes is limited, since a host can switch often between idle and busy.
     async fn write_convergence(
         &self,
         state: &mut PublisherState,
@@ -326,10 +327,10 @@ impl Publisher {
                 let due = match state.busy_since.filter(|_| before.converged) {
                     // Most deploys finish within the delay, and then one write is enough.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // New work is written at once.
+                    // Report immediately that the host is busy again.
                     Some(_) if before.exports == record.exports => now,
-                    // After a changed export, however, all hosts would write at the same time, and
-                    // most of them finish before anybody reads the records.
+                    // Delay the report if an export has changed. Otherwise all hosts would write at
+                    // once, although most of them finish before anybody reads the records.
                     Some(since) => since + CONVERGENCE_DELAY,
                     // A command waits for this record. After changed exports, the usual delay
                     // applies, so that the other hosts can receive them first.
@@ -346,8 +347,8 @@ impl Publisher {
         let follows = record.deploy.as_ref().is_some_and(|deploy| deploy.follows);
         let txn = Txn {
             when: vec![Compare::Revision(keys::presence(&self.host), revision)],
-            // That of a host which follows deploys stays when the host goes offline, so that others
-            // still know which one it runs.
+            // If the host follows deploys, its record has no lease. Other hosts can then see which
+            // deploy it runs even while it is offline.
             then: vec![Op::Put { key, value, lease: (!follows).then_some(lease) }],
         };
         let committed = with_timeout(self.store.txn(txn)).await?;
@@ -401,7 +402,7 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // The previous writer is gone.
+        // The previous agent is gone, so continue from the revision in the store.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the two calls. The next step gets a new one.
@@ -563,7 +564,7 @@ impl PublisherState {
         }
     }
 
-    /// Whether the follower has not seen all of this host's writes yet.
+    /// Whether this host has made writes that the follower has not seen yet.
     fn is_ahead_of(&self, own: &OwnRecords) -> bool {
         let lags = |(slot, written): (&ExportTopic, &i64)| {
             own.slots.get(slot).is_some_and(|revision| revision < written)

@@ -23,7 +23,8 @@ pub(super) struct SealKeys {
     pub(super) all: Option<Arc<Keys>>,
 }
 
-/// Follows the keys until it is cancelled. Follows those of all hosts once `seals` is true.
+/// Follows this host's key until the task is cancelled. Once `seals` is true, follows the keys of
+/// all hosts.
 pub(super) async fn run(
     store: Arc<dyn Store>,
     host: HostName,

@@ -151,8 +151,8 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     let mut granted = requests.granted.clone();
     granted.mark_changed();
     tokio::spawn(async move {
-        // Followed only while authentication is enabled, since each new host causes an event on
-        // every agent that follows them.
+        // Follow the list of hosts only while authentication is enabled, since each new host causes
+        // an event on every agent that follows the list.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {
@@ -181,7 +181,7 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     });
 }
 
-/// Whether the resources or rules for a host depend on its labels, or their content does.
+/// Whether a host's labels affect which resources and rules it gets, or their content.
 pub(crate) fn depends_on_labels(program: &Program) -> bool {
     let by_label = |hosts: &HostSelector| matches!(hosts, HostSelector::Labels(_));
     let rule = |one: &CollectRule| match one {

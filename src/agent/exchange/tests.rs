@@ -19,7 +19,7 @@ use crate::spec::{CollectRule, Fields, HostSelector, Value};
 use crate::store::memory::MemoryStore;
 use crate::store::{Committed, LeaseId, Op, Snapshot, StoreError, Txn, WatchReceiver};
 
-/// Longer than the lease of a presence.
+/// The time limit for waits. It is longer than the lease of a presence.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A store that can become unavailable for all its users.
@@ -163,7 +163,7 @@ impl Site {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        assert!(timeout(PATIENCE, asked).await.is_ok(), "nobody says so");
+        assert!(timeout(PATIENCE, asked).await.is_ok(), "no record matched in time");
     }
 
     fn start_in(&self, folder: &str, name: &str, noop: bool) -> ExchangeTasks {
@@ -512,7 +512,7 @@ async fn convergence_record_stays_until_its_host_withdraws() {
     one.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", true)));
     two.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", false)));
     wait_for_records(&[("h1", true), ("h2", false)]).await;
-    // It follows deploys, so that others have to know it while it is offline.
+    // This host follows deploys, so its record must stay while it is offline.
     let follows = DeployStatus { follows: true, ..Default::default() };
     let record = ConvergenceRecord::new(1, "e", true).with_deploy(follows);
     two.convergence.send_replace(Some(record));
@@ -563,7 +563,7 @@ async fn unchanged_exports_cause_no_store_calls() {
     let one = site.start("h1", &all);
     shows_count(&one, 300).await;
     sleep(Duration::from_secs(5)).await;
-    assert_eq!(site.store.tried.lock().unwrap().len(), tried, "nor after a restart");
+    assert_eq!(site.store.tried.lock().unwrap().len(), tried, "a restart writes nothing");
 }
 
 async fn shows_count(exchange: &ExchangeTasks, count: usize) {
@@ -616,8 +616,8 @@ async fn changed_rules_keep_known_exports() {
         timeout(PATIENCE, seen.changed()).await.unwrap().unwrap();
         counts.push(seen.borrow_and_update().exports.len());
     }
-    assert!(counts.iter().all(|count| *count >= 1), "what is known stays: {counts:?}");
-    assert_eq!(reads("file"), before, "and is not read again");
+    assert!(counts.iter().all(|count| *count >= 1), "known exports stay: {counts:?}");
+    assert_eq!(reads("file"), before, "the topic is not read again");
     assert!(two.exports.borrow().slots.contains(&ExportTopic::new("default", "kv")));
     two.follower.interest.send_replace(Some(interest("h2", &["kv"])));
     let only = |view: &ExportsView| view.exports.len() == 1 && view.slots.len() == 1;
@@ -666,7 +666,7 @@ async fn large_export_is_fetched_only_by_matching_hosts() {
     is(&none, StoreState::Live).await;
     let pieces = |reads: &[String]| reads.iter().filter(|read| read.contains("/xb/h1/")).count();
     let read = site.store.read.lock().unwrap().clone();
-    assert_eq!(pieces(&read), 7 * 2 + 1, "by two hosts whose rules take it, and looked up once");
+    assert_eq!(pieces(&read), 7 * 2 + 1, "two collecting hosts read it, plus one lookup");
     let mut seen = two.exports.clone();
     let shorter = "y".repeat(200_000);
     one.publish.send_replace(Some(vec![published("big", &shorter), published("a", "1")]));
@@ -881,13 +881,13 @@ async fn sealed_export_waits_for_keys_and_follows_their_changes() {
     let began = Instant::now();
     let two = site.start("h2", &[]);
     shows_count(&two, 1).await;
-    assert!(began.elapsed().as_secs() < 1, "the key is an event");
+    assert!(began.elapsed().as_secs() < 1, "a new key triggers sealing immediately");
     let first = sealed(&site, &["h2"]).await.unwrap();
     one.publish.send_replace(Some(vec![sealed_for(&["h2", "h3"], "secret")]));
     says(&one, "h3 has no public key yet").await;
     sleep(Duration::from_secs(30)).await;
     let stays = sealed(&site, &["h2"]).await;
-    assert_eq!(stays, Some(first), "a third host takes nothing from the second");
+    assert_eq!(stays, Some(first), "h2 keeps the export while h3 has no key");
     let three = site.start("h3", &[]);
     shows_count(&three, 1).await;
     sleep(Duration::from_secs(30)).await;
@@ -1001,7 +1001,7 @@ async fn large_sealed_export_stays_while_a_key_is_missing() {
     says(&one, "h9 has no public key yet").await;
     sleep(Duration::from_secs(30)).await;
     assert_eq!(pieces().await, before);
-    assert_eq!(opened(&two.exports.borrow()), wanted, "what is there stays");
+    assert_eq!(opened(&two.exports.borrow()), wanted, "the published export stays");
     one.publish.send_replace(Some(vec![sealed_for(&["h2"], "small")]));
     let small = Some(Value::Str("small".to_owned()));
     timeout(PATIENCE, seen.wait_for(|view| opened(view) == small)).await.unwrap().unwrap();

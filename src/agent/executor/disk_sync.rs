@@ -48,7 +48,7 @@ impl Unsynced {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
         }
-        // The only files of a run without a path are in the state directory.
+        // A resource without a path writes only to the state directory.
         let path = hints.path.as_deref().unwrap_or(state_dir);
         let parent = path.parent().filter(|_| hints.path.is_some() && !hints.directory);
         let folder = parent.unwrap_or(path);
@@ -67,8 +67,8 @@ impl Unsynced {
         Some(std::mem::take(&mut self.folders))
     }
 
-    /// Takes the result of a sync. A failure is final: the kernel reports it once, so the next sync
-    /// would succeed although data is lost.
+    /// Records the result of a sync. A failure is final: the kernel reports it once, so the next
+    /// sync would succeed although data is lost.
     fn ended(&mut self, synced: Synced) {
         self.busy = false;
         self.failure = synced.err();
@@ -124,7 +124,7 @@ impl Executor {
         }
     }
 
-    /// Takes the result of a sync.
+    /// Handles the result of a sync.
     pub(super) fn synced(&mut self, synced: Synced) {
         if let Err(why) = &synced {
             tracing::error!("not converged: {why}");
@@ -222,7 +222,7 @@ mod tests {
         assert!(!unsynced.is_done() && unsynced.begin(true).is_none(), "it is under way");
         assert_eq!(after(&mut unsynced, &changed(), &file("/srv/a")), [""; 0], "one at a time");
         unsynced.ended(Ok(()));
-        assert!(!unsynced.is_done(), "what was written meanwhile is not on the disk");
+        assert!(!unsynced.is_done(), "changes during a sync need another sync");
         assert_eq!(unsynced.begin(true).map(|all| all.len()), Some(1));
         unsynced.ended(Ok(()));
         assert!(unsynced.is_done());

@@ -12,8 +12,8 @@ use crate::ident::ResourceId;
 
 /// Runs that follow a change within this time count as a conflict.
 const SOON: Duration = Duration::from_millis(200);
-/// Number of such runs before they are delayed. A person who deletes a file repeatedly still gets
-/// immediate repairs.
+/// Number of runs in a conflict that start without a delay. A person who deletes a file repeatedly
+/// still gets immediate repairs.
 const FREE: u32 = 200;
 /// First delay. It doubles with each further run.
 const DELAY_MIN: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ pub(crate) struct Flapping(BTreeMap<ResourceId, RecentChanges>);
 struct RecentChanges {
     /// End of the last run that changed something or failed.
     ended: Instant,
-    /// Number of such runs in quick succession.
+    /// Number of runs in quick succession that changed something or failed.
     soon: u32,
     /// Number of consecutive repairs.
     back: u32,
@@ -43,7 +43,8 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Time after which the count restarts. The opponent can be an agent that delays its runs, too.
+    /// Time after which the count restarts. It allows for a conflict with another agent, which also
+    /// delays its runs.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -77,7 +78,7 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // The resource's own change can trigger this run.
+            // Keep the entry, since the resource's own change may have triggered this run.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });
@@ -170,7 +171,7 @@ mod tests {
         assert_eq!(
             reported(1, Ended::Repaired, REPORT_AFTER, 5),
             (vec![], None),
-            "the first one made it"
+            "the first run is not a repair"
         );
         assert_eq!(
             reported(1, Ended::Repaired, 20, 5),
@@ -179,7 +180,7 @@ mod tests {
         assert_eq!(
             reported(2, Ended::Repaired, REPORT_AFTER, 5),
             (vec![], None),
-            "the file says otherwise"
+            "an edited resource starts a new count"
         );
         assert_eq!(reported(2, Ended::Repaired, 30, 61), (vec![], None), "seldom enough");
         assert_eq!(reported(2, Ended::Busy, 30, 1), (vec![], None), "nobody changed anything back");

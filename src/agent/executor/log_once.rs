@@ -37,7 +37,8 @@ impl LoggedResults {
         let Some((generation, before)) = before else {
             return ResultChange { new: true, works_again: false };
         };
-        // The same error stays known when the resource is edited. A pending change does not.
+        // After an edit of the resource, a pending change is logged again, but the same error is
+        // not.
         let same = result.is_err() || (generation == vertex.generation && !refreshed);
         ResultChange {
             new: !(same && before == *result),

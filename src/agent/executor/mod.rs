@@ -1,5 +1,4 @@
-//! Runs the graph: feeds the engine with what happens on this machine, and carries out its
-//! commands.
+//! Runs the graph: sends the events of this machine to the engine, and carries out its commands.
 
 pub(crate) mod disk_sync;
 pub(crate) mod flapping;
@@ -36,11 +35,11 @@ use crate::spec::Fields;
 use crate::store::follow::FollowEvent;
 use crate::store::{Change, Store};
 
-/// How many touched paths are fed before the loop looks at its other sources again, and how many
-/// watches are armed with one request. That keeps the cost of either small for each path.
+/// The batch size for handling path events and for setting watches. Batches keep the cost per path
+/// small. After each batch of events, the loop checks its other sources.
 const BATCH: usize = 256;
 
-/// The running graph, its engine, and all that its resources need.
+/// The running graph, its engine, and everything that its resources need.
 pub(super) struct Executor {
     pub(super) engine: Engine,
     pub(super) running: RunningGraph,
@@ -66,27 +65,27 @@ pub(super) struct RunningGraph {
     pub(super) graph: Arc<Graph>,
     /// How many graphs have run so far.
     pub(super) generation: u64,
-    /// When it was taken, since 1970.
+    /// When the graph was applied, in Unix time.
     pub(super) since: Duration,
     paths: PathsInGraph,
 }
 
-/// The agent's start on two clocks.
+/// The agent's start time, on the monotonic clock and on the system clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     pub(super) start: Instant,
-    /// The same moment since 1970.
+    /// The start in Unix time.
     pub(super) start_unix: Duration,
 }
 
 impl Clock {
-    /// Starts now.
+    /// Records the current time as the start.
     pub(super) fn new() -> Self {
         Clock { start: Instant::now(), start_unix: since_1970() }
     }
 }
 
-/// The time of this machine's clock.
+/// The current Unix time.
 pub(super) fn since_1970() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
 }
@@ -98,17 +97,17 @@ pub(super) struct RunSurroundings {
     /// The labels of this host, once they are known.
     pub(super) labels: Option<Arc<BTreeMap<String, String>>>,
     pub(super) state_dir: Arc<Path>,
-    /// The store, as far as this host may write it.
+    /// The store. It rejects writes if this host is decommissioned.
     pub(super) store: Arc<dyn Store>,
     /// The graph includes everything that this host collects from others.
     pub(super) is_graph_whole: bool,
-    /// Paths that the graph does not name certainly belong to no resource.
+    /// Whether runs may assume that a path outside the graph belongs to no resource.
     pub(super) is_graph_sure: bool,
 }
 
 /// The sources of events from this machine and from the store.
 pub(super) struct EventSources {
-    /// Watched paths. Nothing once the watcher has ended.
+    /// Events of watched paths. `None` once the watcher has ended.
     pub(super) paths: Option<mpsc::Receiver<WatchEvent>>,
     /// Watched commands.
     pub(super) commands: CommandEvents,
@@ -122,19 +121,19 @@ pub(super) struct EventSources {
 #[derive(Default)]
 struct EngineState {
     wake_at: Option<Instant>,
-    /// Nothing has happened for long enough.
+    /// The engine has been idle for the convergence timeout.
     is_quiet: bool,
     has_stopped: bool,
-    /// The engine was asked to stop: what it cancels now did not take too long.
+    /// The engine was asked to stop, so a cancelled run does not count as timed out.
     is_ending: bool,
 }
 
 /// Events that other parts of the agent wait for.
 #[derive(Default)]
 struct Awaited {
-    /// Whether turns are reported.
+    /// Whether to record in `turns` which resources start running.
     reports_turns: bool,
-    /// Resources that began to run since it was asked last.
+    /// Resources that have started running since the last call of [`Executor::take_turns`].
     turns: Vec<ResourceId>,
     /// Resources that are being removed, since no host exports them any more.
     removals: BTreeSet<ResourceId>,
@@ -163,7 +162,7 @@ pub(super) enum ExecutorEvent {
 }
 
 impl Executor {
-    /// Runs nothing until it gets a graph.
+    /// Creates an executor, which stays idle until it gets a graph.
     pub(super) fn new(
         settings: &Settings,
         engine: Engine,
@@ -189,7 +188,7 @@ impl Executor {
         }
     }
 
-    /// The next event. Dropping the future loses nothing.
+    /// Waits for the next event. Dropping the future loses no event.
     pub(super) async fn next(&mut self) -> ExecutorEvent {
         let EventSources { paths, commands, keys, .. } = &mut self.sources;
         tokio::select! {
@@ -233,12 +232,12 @@ impl Executor {
         std::mem::take(&mut self.news)
     }
 
-    /// Whether [`Executor::take_turns`] has to know more.
+    /// Sets whether started runs are recorded for [`Executor::take_turns`].
     pub(super) fn report_turns(&mut self, wanted: bool) {
         self.awaited.reports_turns = wanted;
     }
 
-    /// The resources that began to run since it was asked last.
+    /// Returns the resources that have started running since the last call.
     pub(super) fn take_turns(&mut self) -> Vec<ResourceId> {
         std::mem::take(&mut self.awaited.turns)
     }
@@ -248,22 +247,22 @@ impl Executor {
         self.awaited.removals = of;
     }
 
-    /// The engine has nothing under way any more, after it was asked to stop.
+    /// Whether the engine was asked to stop and has no runs left.
     pub(super) fn has_stopped(&self) -> bool {
         self.engine_says.has_stopped
     }
 
-    /// All has been quiet for the time that the user asked for.
+    /// Whether the engine has been idle for the convergence timeout.
     pub(super) fn is_quiet(&self) -> bool {
         self.engine_says.is_quiet
     }
 
-    /// When something is due.
+    /// When the next timer is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.engine_says.wake_at.into_iter().chain(self.watches.next_tick()).min()
     }
 
-    /// Does what is due.
+    /// Handles all timers that are due.
     pub(super) async fn time_came(&mut self, now: Instant) {
         self.news.is_graph_file_touched |= self.watches.source_due(now);
         for vertex in self.watches.due(now) {
@@ -283,7 +282,7 @@ impl Executor {
         self.engine_says.has_stopped = true;
     }
 
-    /// Feeds the engine and carries out its commands, until none is left.
+    /// Sends an event to the engine, and carries out all resulting commands.
     pub(super) async fn feed(&mut self, event: Event) {
         self.engine_says.is_ending |= matches!(event, Event::Stop | Event::Hurry);
         let mut events = VecDeque::from([event]);
@@ -300,9 +299,9 @@ impl Executor {
         }
     }
 
-    /// Runs another graph.
+    /// Replaces the running graph.
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
-        // The old graph is dropped once what is different in the new one has begun.
+        // Free the old graph last, so that the changed resources can start first.
         let _old = std::mem::replace(&mut self.running.graph, graph.clone());
         let managing = graph.clone();
         self.running.paths = PathsInGraph::new(move || managing.managed_paths());
@@ -322,7 +321,7 @@ impl Executor {
         self.touch_all(|one| one.depends_on_managed_paths()).await;
     }
 
-    /// Takes the labels of this host. Resources that depend on them run again.
+    /// Updates the labels of this host. Resources that depend on them run again.
     pub(super) async fn take_labels(&mut self, labels: &BTreeMap<String, String>) {
         if self.surroundings.labels.as_deref() != Some(labels) {
             self.surroundings.labels = Some(Arc::new(labels.clone()));
@@ -348,7 +347,7 @@ impl Executor {
         }
         if Watches::is_source(touched.id) {
             self.watches.take_source_event(touched.id, touched.error, Instant::now());
-            // Before the file is read: a change of a file that is not watched yet would be missed.
+            // Watch the link targets before the file is read, so that no change is missed.
             self.watches.follow_links().await;
             self.news.is_graph_file_touched = true;
             return;
@@ -364,8 +363,9 @@ impl Executor {
         }
     }
 
-    /// Another program writes to a file, or has truncated it. That matters only to a resource that
-    /// manages the content. A resource that only reads a file waits until it is whole.
+    /// Handles a file that another program is writing or has truncated. Only a resource that
+    /// manages the content is checked now. A resource that only reads the file waits until it is
+    /// complete.
     async fn written(&mut self, watch: u64) {
         const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
         let Some(vertex) = self.watches.managing(watch).cloned() else { return };
@@ -382,7 +382,8 @@ impl Executor {
     async fn keys_changed(&mut self, follow: &FollowEvent) {
         let touched: Vec<VertexId> = match follow {
             FollowEvent::Reset(_) => self.watches.of_any_key().into_iter().collect(),
-            // No change reports what failed while the store was lost.
+            // The store is available again. Run all resources that watch keys, since they may have
+            // failed during the outage.
             FollowEvent::Changes(_) if std::mem::take(&mut self.sources.is_store_lost) => {
                 self.watches.of_any_key().into_iter().collect()
             }
@@ -404,8 +405,8 @@ impl Executor {
         }
     }
 
-    /// Arms the watches of these vertices, many with one request. Runs start afterwards: together,
-    /// both would take 9 MiB more for ten thousand files.
+    /// Sets the watches of these vertices in batches. Runs start only afterwards, which saves 9 MiB
+    /// for ten thousand files.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -436,7 +437,7 @@ impl Executor {
 
     async fn execute(&mut self, command: Command) -> Option<Event> {
         match command {
-            // They are armed together.
+            // `feed` collects these commands and sets the watches in batches.
             Command::Watch(_) => {}
             Command::Unwatch(vertex) => {
                 self.watches.remove(&vertex).await;
@@ -453,7 +454,7 @@ impl Executor {
                 return self.start_or_queue(QueuedRun { vertex, run, refresh, received }).await;
             }
             Command::Cancel { vertex, run } => {
-                // At the end, runs are cancelled however long they took.
+                // During a shutdown, a cancellation does not mean that the run timed out.
                 let limit = self.engine.vertex(&vertex).and_then(|one| one.meta.timeout);
                 let late = limit.filter(|_| !self.engine_says.is_ending);
                 self.runs.late.extend(late.map(|limit| (run, limit)));
@@ -469,7 +470,8 @@ impl Executor {
         None
     }
 
-    /// Starts a run with the values that it receives. Returns the event that follows at once.
+    /// Starts a run with the values that it receives. Returns an event for the engine if the start
+    /// causes one.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
@@ -489,7 +491,8 @@ impl Executor {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // The run sees what happened before it, so only a change of the watch is reported.
+            // Notify the engine only if the old or the new watch has an error. The run itself sees
+            // any change that happened between the two watches.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }
@@ -520,7 +523,8 @@ fn warn_unwatched(vertex: &VertexId, error: Option<&String>) {
     }
 }
 
-/// The next touched paths, with those that wait behind the first. Nothing when the watcher ends.
+/// Waits for a path event, and returns it with a batch of queued events. Returns `None` when the
+/// watcher ends.
 async fn touched_paths(paths: &mut Option<mpsc::Receiver<WatchEvent>>) -> Option<Vec<WatchEvent>> {
     let Some(queue) = paths else { return std::future::pending().await };
     let mut all = vec![queue.recv().await?];

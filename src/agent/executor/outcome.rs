@@ -1,4 +1,4 @@
-//! Takes the result of a run: logs it, counts it, and feeds it to the engine.
+//! Handles the result of a run: logs it, counts it, and sends it to the engine.
 
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ impl Executor {
         }
     }
 
-    /// Logs when another program or host keeps changing what a resource manages.
+    /// Logs when another program or host keeps changing the object that a resource manages.
     fn note_flapping(&mut self, finished: &RunEnd) {
         let vertex = &finished.vertex;
         let changed = matches!(finished.result, Ok(Outcome::Changed(_))) && !finished.refreshed;
@@ -55,13 +55,14 @@ impl Executor {
         tracing::warn!("{id} was changed back {times} times in a row: {rival}");
     }
 
-    /// Returns another program that may change this object, if the fields alone define its state.
+    /// Returns a hint about the likely cause of a conflict. Only a resource whose fields alone
+    /// define its state has such a hint.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)
     }
 
-    /// Logs why a value that another resource waits for is not sent.
+    /// Logs why a resource cannot send a value that another resource waits for.
     fn note_withheld(&mut self, id: &ResourceId, sent: &Fields, withheld: Withheld) {
         let reasons = withheld.clone();
         if !self.received.record_sent(id, sent, withheld) {
@@ -75,7 +76,7 @@ impl Executor {
         }
     }
 
-    /// Takes the result of a run.
+    /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
         if let Some(limit) = self.runs.late.remove(&ended.run) {
             ended.result = Err(engine::timeout_message(limit));
@@ -99,7 +100,7 @@ impl Executor {
         self.feed(Event::Finished { vertex, run, result, sent }).await;
     }
 
-    /// Reports a removal that was carried out, if others wait for it.
+    /// Reports a completed removal if another part of the agent waits for it.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();

@@ -166,7 +166,7 @@ mod tests {
         vertex.receives = [("interval".to_owned(), sender)].into();
         let mut receivers = ReceivedValues::default();
         let written = receivers.resource(&id, &vertex, Fields::new()).result.unwrap();
-        assert!(Arc::ptr_eq(&written, &vertex.resource), "the file says what to begin with");
+        assert!(Arc::ptr_eq(&written, &vertex.resource), "the graph file sets the first value");
         vertex.fields.clear();
         let why = |receivers: &mut ReceivedValues| {
             let waiting = receivers.resource(&id, &vertex, Fields::new());
@@ -175,7 +175,7 @@ mod tests {
         assert!(why(&mut receivers).contains("has not sent `stdout`"));
         let from = ResourceId::new("exec", "x");
         let withheld = || Withheld::from([("stdout", "is too long; cut it")]);
-        assert!(receivers.record_sent(&from, &Fields::new(), withheld()), "it is news");
+        assert!(receivers.record_sent(&from, &Fields::new(), withheld()), "a new reason");
         assert!(
             !receivers.record_sent(&from, &Fields::new(), withheld()),
             "it was reported before"
@@ -209,6 +209,6 @@ mod tests {
         assert!(why.starts_with(begin), "{why}");
         assert!(!refused.rearm);
         let mended = receivers.resource(&id, &vertex, interval(30));
-        assert!(mended.result.is_ok() && mended.rearm, "nobody knows any more what is armed");
+        assert!(mended.result.is_ok() && mended.rearm, "the watches must be set again");
     }
 }

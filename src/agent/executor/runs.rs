@@ -1,4 +1,4 @@
-//! Runs resources. Blocking runs share a few threads. Each other run has its own task.
+//! Runs resources. Blocking runs share a few threads. Every async run has its own task.
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
@@ -22,11 +22,11 @@ use crate::spec::Fields;
 /// The result of a run.
 #[derive(Debug)]
 pub(crate) struct RunEnd {
-    /// Whose run.
+    /// The vertex that ran.
     pub(crate) vertex: VertexId,
     /// The ID of the run.
     pub(crate) run: RunId,
-    /// The resource that ran. The graph may have another one by now.
+    /// The resource that ran. The graph may have a newer version by now.
     pub(crate) resource: Arc<dyn Resource>,
     /// The outcome, or the error.
     pub(crate) result: Result<Outcome, String>,
@@ -172,7 +172,7 @@ impl Runs {
         ended
     }
 
-    /// Lets other threads take the waiting runs, since this one will be busy.
+    /// Lets other threads take the waiting runs, since this thread will be busy.
     pub(crate) fn hand_over(&self) {
         self.pool.hand_over();
     }
@@ -228,7 +228,7 @@ fn finish(
 }
 
 /// The span of a run. It has the highest level, so that every log line of the run includes its
-/// fields. The log for the terminal omits the span by its target.
+/// fields. The text log filters the span out by its target.
 fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     tracing::error_span!(
         target: crate::agent::RUN_TARGET,
@@ -313,7 +313,7 @@ mod tests {
         }
 
         async fn run(&self, _: &Context) -> Result<Outcome, String> {
-            Ok(Outcome::Changed("what was given up was done".to_owned()))
+            Ok(Outcome::Changed("a cancelled run was executed".to_owned()))
         }
     }
 

@@ -1,4 +1,4 @@
-//! The graph file: the program that is in force, and the reads that may replace it.
+//! The graph file: holds the active program, and reloads it when the file changes.
 //!
 //! A separate thread reads the file, so that a large file does not block the event loop.
 
@@ -19,20 +19,20 @@ use crate::yaml::Edit;
 /// The result of a read.
 pub(super) type Loaded = Result<FileChange, FileRefused>;
 
-/// The graph file as the agent follows it.
+/// The state of the graph file in a running agent.
 pub(super) struct GraphFile {
     input: Input,
-    /// Further collect rules.
+    /// The file with additional collect rules.
     rules: Option<PathBuf>,
     pub(super) source: Arc<ParsedFile>,
     read: PendingRead,
-    /// Why the newest text is rejected. The graph before it keeps running.
+    /// Why the newest text is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// The digest of the exports with which no graph could be made of the newest text.
+    /// The digest of the exports at the time when the newest text failed to compile.
     pub(super) refused_with: Option<String>,
-    /// The newest text is rejected, and the program before it is in force.
+    /// The newest text was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,
-    /// The read under way tries a rejected text again.
+    /// The current read is a retry of a rejected text.
     retries: bool,
     /// The deploy that was rejected last. It may be accepted with other exports.
     pub(super) candidate: Option<ParsedFile>,
@@ -44,17 +44,17 @@ struct PendingRead {
     task: Option<JoinHandle<Loaded>>,
     /// The file changed since the read began.
     again: bool,
-    /// Resources that failed are to be tried again after it.
+    /// Whether to retry failed resources after the read.
     revive: bool,
 }
 
 /// A change of the graph file.
 pub(super) enum Change {
-    /// None: the file is back to the active version.
+    /// No change: the file matches the active version again.
     None,
-    /// Some of its resources differ.
+    /// Some resources of the file have changed.
     Edit(Edit, String),
-    /// Another file.
+    /// The whole file was parsed again.
     Whole(ParsedFile),
 }
 
@@ -62,7 +62,7 @@ pub(super) enum Change {
 pub(super) enum Before {
     /// The whole file.
     Source(Arc<ParsedFile>),
-    /// Its text.
+    /// Only the text of the file.
     Text(String),
 }
 
@@ -71,14 +71,14 @@ pub(super) enum Before {
 pub(super) enum AfterRead {
     /// The file may have changed meanwhile: read it again.
     ReadAgain,
-    /// Try again what failed.
+    /// Retry the failed resources.
     Revive,
-    /// Nothing.
+    /// Do nothing.
     Nothing,
 }
 
 impl PendingRead {
-    /// Reads the file, or reads it once more after the read that is under way.
+    /// Starts a read. If a read is already running, schedules another one after it.
     fn begin(&mut self, read: impl FnOnce() -> Loaded + Send + 'static) {
         match self.task {
             Some(_) => self.again = true,
@@ -86,7 +86,7 @@ impl PendingRead {
         }
     }
 
-    /// The result of a read was taken.
+    /// Returns the next step, once the result of a read has been handled.
     fn ended(&mut self) -> AfterRead {
         if std::mem::take(&mut self.again) {
             return AfterRead::ReadAgain;
@@ -124,7 +124,7 @@ impl GraphFile {
         }
     }
 
-    /// The program that is in force.
+    /// The active program.
     pub(super) fn program(&self) -> &Arc<Program> {
         &self.source.program
     }
@@ -150,13 +150,14 @@ impl GraphFile {
         self.read.begin(move || read::load_again(&path, rules.as_deref(), &before));
     }
 
-    /// Has resources that failed tried again after the read under way. False if there is none.
+    /// Schedules a retry of failed resources after the current read. Returns false if no read is
+    /// running.
     pub(super) fn revives_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive
     }
 
-    /// The result of a read was taken.
+    /// Returns the next step, once the result of a read has been handled.
     pub(super) fn read_ended(&mut self) -> AfterRead {
         self.read.ended()
     }
@@ -166,7 +167,7 @@ impl GraphFile {
         std::mem::take(&mut self.retries)
     }
 
-    /// Puts a change into force. Returns the version before it.
+    /// Applies a change, and returns the previous version.
     pub(super) fn apply(&mut self, change: Change) -> Option<Before> {
         (self.refused_with, self.is_reverted) = (None, false);
         match change {
@@ -182,7 +183,7 @@ impl GraphFile {
         }
     }
 
-    /// Puts the version before a rejected change into force again. False if there is none.
+    /// Restores the previous version after a rejected change. Returns false if there is none.
     pub(super) fn revert(&mut self, before: Option<Before>) -> bool {
         let source = match (before, &self.input) {
             (Some(Before::Source(source)), _) => Some(source),
@@ -196,8 +197,8 @@ impl GraphFile {
         true
     }
 
-    /// Reports why the graph does not compile with the exports of this digest, once for each
-    /// reason.
+    /// Records that the graph does not compile, and logs the reason unless it is unchanged.
+    /// `exports` is the digest of the current exports.
     pub(super) fn refuse(&mut self, findings: &[Diagnostic], exports: String) {
         let why = findings.first().map(|one| one.message.clone());
         if self.error != why {
@@ -217,7 +218,8 @@ impl GraphFile {
         self.error = Some(refused.summary);
     }
 
-    /// Reads a rejected text again, since it may be accepted with the exports of this digest.
+    /// Retries a rejected text if the exports have changed since the rejection. `exports` is their
+    /// current digest.
     pub(super) fn retry_with(&mut self, exports: &str) {
         let news = self.refused_with.as_ref().is_some_and(|with| with != exports);
         if self.is_reverted && news {

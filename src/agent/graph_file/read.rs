@@ -29,7 +29,7 @@ pub(crate) struct ParsedFile {
     pub(crate) program: Arc<Program>,
     /// The places where the text can be split, so that only edited parts are parsed again.
     seams: Seams,
-    /// The deploy that it comes from.
+    /// The deploy that the file comes from.
     pub(crate) deploy: Option<RunningDeploy>,
 }
 
@@ -44,13 +44,13 @@ impl ParsedFile {
         ParsedFile { text, program: Arc::new(program), seams, deploy: None }
     }
 
-    /// Frees the memory that only serves to read the file again. An agent that does not watch its
-    /// file rarely does that, and then parses all of it.
+    /// Frees the data that is only needed to reload the file quickly. An agent that does not watch
+    /// its file rarely reloads it, and then parses the whole file.
     pub(crate) fn forget_text(&mut self) {
         (self.text, self.seams) = (String::new(), Seams::default());
     }
 
-    /// Applies an edit that led to this text.
+    /// Applies an edit. `text` is the file's content after the edit.
     pub(crate) fn apply(&mut self, edit: Edit, text: String) {
         edit.apply(Arc::make_mut(&mut self.program), &mut self.seams);
         self.text = text;
@@ -77,14 +77,14 @@ pub(crate) struct FileRefused {
 }
 
 impl FileRefused {
-    /// A reason without a place in a file.
+    /// Creates an error that has no position in a file.
     pub(crate) fn new(summary: String) -> Self {
         FileRefused { report: format!("error: {summary}\n"), summary }
     }
 }
 
-/// Reads the part of a host from a deployed directory: its own graph file, or that of the site.
-/// Without both, or without a directory, the host manages nothing.
+/// Reads a host's graph from a deployed directory: the host's own graph file, or else the site's
+/// graph file. If neither exists, or there is no directory, the host manages nothing.
 pub(crate) fn of_directory(
     directory: Option<&Directory>,
     host: &HostName,
@@ -212,7 +212,7 @@ fn parse(path: &Path, text: String) -> Result<(ParsedFile, String), FileRefused>
     parse_with(path, text, &|relative| beside(path, relative))
 }
 
-/// Parses a text. Its relative paths lead to the files that `path_of` names.
+/// Parses a text. `path_of` resolves its relative paths.
 fn parse_with(
     path: &Path,
     text: String,
@@ -252,7 +252,7 @@ pub(crate) fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec
     mistakes
 }
 
-/// The absolute path of a file that the graph file at `path` names by a relative path.
+/// Resolves a relative path against the directory of the graph file at `path`.
 fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
     if is_stream(path) || devices {
@@ -264,7 +264,8 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
     Ok(format!("{}/{relative}", folder.trim_end_matches('/')))
 }
 
-/// Reads a program and all its mistakes for a command. Input files with relative paths must exist.
+/// Parses a program for a CLI command, and returns all its mistakes. Input files with relative
+/// paths must exist.
 pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     let (program, findings) = check_with(text, &|relative: &str| {
         let place = beside(path, relative)?;
@@ -276,8 +277,8 @@ pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic
     (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)
 }
 
-/// Does the same with the input files that `path_of` names. If only some of these are missing, also
-/// returns the program, in which further mistakes can be found.
+/// Like [`check`], but `path_of` resolves the input files. If missing input files are the only
+/// mistakes, still returns the program, so that the caller can check it further.
 pub(crate) fn check_with(text: &str, path_of: PathOf<'_>) -> (Option<Program>, Vec<Diagnostic>) {
     let (mut program, mut findings) = yaml::parse(text);
     let resources = program.iter_mut().flat_map(|one| &mut one.resources);
@@ -321,8 +322,8 @@ pub fn read(path: &Path) -> Result<String, String> {
     // Without `O_NONBLOCK`, opening a pipe waits for a writer.
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits();
     let open = || File::options().read(true).custom_flags(flags).open(path);
-    // Check the type before opening, since opening a device can have effects, and afterwards, since
-    // the path may have changed.
+    // Check the type before opening, since opening a device can have side effects. Check it again
+    // afterwards, since the file may have been replaced.
     let regular = |about: &Metadata| irregular(about.file_type()).map_or(Ok(()), Err);
     let refused = |what| cannot(&format!("it is {what}; pass a regular YAML file"));
     let about = std::fs::metadata(path).map_err(|failure| cannot(&failure))?;

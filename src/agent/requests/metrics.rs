@@ -60,7 +60,7 @@ async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(failure) => {
-                // No file descriptors are free, and no event reports when one is.
+                // Retry after a pause, since no event reports when a file descriptor becomes free.
                 tracing::warn!(error = %failure, "cannot accept a metrics connection, retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;

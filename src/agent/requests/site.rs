@@ -1,8 +1,8 @@
 //! Answers requests about the site data: hosts, labels, the policy, exports and etcd
 //! authentication.
 //!
-//! A change is written only if the data is the same as when it was read. Exports of a host that is
-//! present are not removed, since it would publish them again.
+//! A change is written only if nobody has modified the data since it was read. Exports of a host
+//! that is present are not removed, since it would publish them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub(crate) struct SiteRequests {
     pub(crate) cluster: Option<Operator>,
     /// The current site data.
     pub(crate) granted: watch::Receiver<Arc<Site>>,
-    /// Takes the latest convergence records of all hosts.
+    /// Sends the latest convergence records of all hosts to the agent's loop.
     pub(crate) convergence: watch::Sender<BTreeMap<HostName, ConvergenceRecord>>,
 }
 
@@ -205,7 +205,7 @@ impl SiteRequests {
     async fn forget(&self, host: &HostName) {
         let then = vec![Op::Delete { key: keys::convergence(host) }];
         if let Err(error) = self.store.txn(Txn { when: Vec::new(), then }).await {
-            tracing::debug!(%host, %error, "the convergence record stays");
+            tracing::debug!(%host, %error, "cannot remove the convergence record");
         }
     }
 
@@ -425,7 +425,7 @@ impl SiteRequests {
         let mut listing =
             listing::list(&parts, ListFilter { from: from.as_ref(), ..ListFilter::default() });
         let dead = |row: &Row| matches!(&*row.state, "gone" | "decommissioned");
-        // A present host corrects its own exports.
+        // Skip hosts that are present, since they correct their own exports.
         listing.rows.retain(|row| (from.is_some() || dead(row)) && !present(&row.from));
         if !dry {
             self.remove(&parts, &listing.rows).await?;
@@ -619,10 +619,10 @@ mod tests {
         for prefix in [keys::records_prefix(), keys::publishers_prefix()] {
             roster.replace(&prefix, requests.store.range(&prefix).await.unwrap());
         }
-        assert!(roster.is_complete(&web1), "nobody waits for what is gone");
+        assert!(roster.is_complete(&web1), "no host waits for purged exports");
         assert_eq!(roster.exports().len(), 1);
         let bodies = requests.store.range(&keys::bodies_prefix(&web1)).await.unwrap().entries;
-        assert_eq!(bodies.len(), 1, "that of the one that is left");
+        assert_eq!(bodies.len(), 1, "only the remaining export has a body");
         let purge = Request::Purge { from: Some("web1".into()), dry: false };
         assert!(matches!(requests.answer(purge).await, Answer::Purged(_)));
         assert_eq!(requests.store.range(PREFIX).await.unwrap().entries, []);

@@ -33,7 +33,7 @@ use crate::exchange::requests as site;
 
 /// The name of the socket in the state directory.
 pub const NAME: &str = "agent.sock";
-/// How many requests wait for the agent's loop. Further clients wait.
+/// How many requests can wait for the agent's loop. Further clients wait.
 const REQUEST_QUEUE: usize = 16;
 /// The longest request in bytes. Policies are the longest ones.
 const REQUEST_BYTES_MAX: u64 = 256 << 10;
@@ -45,7 +45,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const WATCHERS_MAX: usize = 16;
 /// The pause between two lines for a client that watches.
 const PUSH_PAUSE: Duration = Duration::from_millis(250);
-/// How often a client that watches gets new data about other hosts, which send no events.
+/// How often a watching client gets new data about other hosts. This data has to be polled.
 const OTHERS_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ pub struct Request {
     pub topic: Topic,
     /// The rule, for [`Topic::AcceptRule`].
     pub name: Option<String>,
-    /// Takes the answer as JSON.
+    /// The channel for the answer, which is JSON.
     pub answer: oneshot::Sender<String>,
 }
 
@@ -182,7 +182,7 @@ async fn accept(listener: UnixListener, server: SocketServer) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(failure) => {
-                // No file descriptors are free, and no event reports when one is.
+                // Retry after a pause, since no event reports when a file descriptor becomes free.
                 tracing::warn!(error = %failure, "cannot accept a client of the agent, retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -298,7 +298,8 @@ async fn with_time_limit<T>(act: impl Future<Output = std::io::Result<T>>) -> st
     tokio::time::timeout(PATIENCE, act).await.map_err(|_| late())?
 }
 
-/// The request for `topic`, either once or after each change as well.
+/// Builds the request line for `topic`. With `follow`, it also asks for an answer after each
+/// change.
 pub fn question(topic: Topic, follow: bool) -> String {
     line(&if follow { Question::Watch(topic) } else { Question::Get(topic) })
 }
@@ -455,6 +456,6 @@ mod tests {
         tokio::time::sleep(PATIENCE * 2).await;
         let mut got = Vec::new();
         client.read_to_end(&mut got).unwrap();
-        assert!(got.len() < long.len(), "all of it was taken");
+        assert!(got.len() < long.len(), "the slow client was not disconnected");
     }
 }

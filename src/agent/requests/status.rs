@@ -75,8 +75,8 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Value {
-        // Get these first, since they borrow the same channels as below. Borrowing a channel twice
-        // blocks for ever if another task wants to write to it in between.
+        // Get these values first, since the code below borrows the same channels. Borrowing a
+        // channel twice blocks for ever if another task wants to write to it in between.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
@@ -117,8 +117,7 @@ impl Agent {
                 self.executor.engine.vertices().map(|one| self.resource(&one)).collect::<Vec<_>>(),
             "exports": published.exports,
             "collected": self.desired.planner.collected().len(),
-            // How many exports the last evaluation of the rules covered: only those that had
-            // changed.
+            // How many exports the rules evaluated last time. They evaluate only changed exports.
             "judged": self.desired.planner.judged(),
             "messages": messages,
             // Covers the exchange with other hosts only. Each resource has a state of its own.
@@ -136,8 +135,7 @@ impl Agent {
             && let Some(object) = status.as_object_mut()
         {
             object.extend(own);
-            // This host's own record is newer than the one in the store, which may be from an
-            // earlier run.
+            // Use this host's current record, since the stored record may be from an earlier run.
             let mut heard = self.exchange.heard.borrow().clone();
             heard.extend(
                 self.exchange
@@ -152,7 +150,7 @@ impl Agent {
             let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
             object.insert("cluster_converged".into(), json!(live && missing.is_empty()));
             object.insert("cluster_missing".into(), json!(missing));
-            // The deploy of each host that follows deploys; 0 if none is meant for it.
+            // The deploy of each host that follows deploys; 0 if no deploy targets the host.
             let follows = heard.iter().filter_map(|(host, said)| {
                 let deploy = said.deploy.as_ref().filter(|deploy| deploy.follows)?;
                 Some((host.to_string(), deploy.id.unwrap_or_default()))
@@ -182,14 +180,16 @@ impl Agent {
             "outcome": outcome,
             "since_ms": self.unix_ms(one.since),
             "next_retry_ms": one.retry.map(|next| self.unix_ms(next.at)),
-            // How many times in a row another program has reverted it. Null without a conflict.
+            // How many times in a row another program has reverted the resource. Null without a
+            // conflict.
             "changed_back": self.executor.runs.flapping.changed_back(id, Instant::now()),
             // Includes the next retry. Null if the number is unlimited.
             "retries_left": one.retry.and_then(|next| next.left),
         })
     }
 
-    /// Converts a time to Unix milliseconds. A duration would change the status all the time.
+    /// Converts a time to Unix milliseconds. The status uses absolute times, because an age would
+    /// change constantly.
     fn unix_ms(&self, at: Timestamp) -> u64 {
         u64::try_from(self.executor.clock.start_unix.saturating_add(at.0).as_millis())
             .unwrap_or(u64::MAX)

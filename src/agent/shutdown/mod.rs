@@ -1,4 +1,4 @@
-//! How the agent comes to its end: by signals, by orders, and by time limits.
+//! Stops the agent after a signal, a command or a time limit.
 
 pub(super) mod signals;
 pub(crate) mod stages;
@@ -14,8 +14,8 @@ use super::{EXIT_DONE, EXIT_TIME};
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
 
-/// How long runs may take to end once `--max-runtime` is over. A run that waits for a disk that is
-/// gone does not notice that it was cancelled.
+/// How long runs may take to end once `--max-runtime` is over. The wait is limited, because a run
+/// that hangs on a dead disk ignores its cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The state of the shutdown. Each method returns the event for the engine.
@@ -23,11 +23,11 @@ pub(super) struct Shutdown {
     pub(super) stage: ShutdownStage,
     /// The exit code, unless a signal forces another one.
     code: u8,
-    /// The agent starts again when everything has ended, to carry out this order.
+    /// The command for which the agent restarts after the shutdown, if any.
     restart: Option<AgentOrder>,
     /// When `--max-runtime` is over.
     out_of_time: Option<Instant>,
-    /// When runs that do not end are left behind.
+    /// When the agent stops waiting for runs that hang.
     gives_up: Option<Instant>,
     leaves: LeavesOn,
     is_member: bool,
@@ -38,7 +38,7 @@ pub(super) struct Shutdown {
 struct LeavesOn {
     interrupt: bool,
     terminate: bool,
-    /// An end without a signal.
+    /// Whether the agent also leaves when it stops without a signal.
     end: bool,
 }
 
@@ -47,12 +47,12 @@ struct LeavesOn {
 pub(super) enum TimeLimit {
     /// `--max-runtime`.
     MaxRuntime,
-    /// The time that cancelled runs have for their end.
+    /// The time limit for cancelled runs to end.
     Runs,
 }
 
 impl Shutdown {
-    /// The agent started at `start`.
+    /// Creates the shutdown state. `--max-runtime` counts from `start`.
     pub(super) fn new(settings: &Settings, start: Instant) -> Self {
         Shutdown {
             stage: ShutdownStage::Running,
@@ -69,17 +69,18 @@ impl Shutdown {
         }
     }
 
-    /// Nothing has asked the agent to end yet.
+    /// Whether the agent has not been asked to stop yet.
     pub(super) fn is_running(&self) -> bool {
         self.stage == ShutdownStage::Running
     }
 
-    /// The order that the agent carries out after its restart.
+    /// The command that the agent carries out after its restart.
     pub(super) fn restart(&self) -> Option<&AgentOrder> {
         self.restart.as_ref()
     }
 
-    /// The exit code after the given stage, which further signals may have reached meanwhile.
+    /// The exit code for the final `stage`. Further signals may have advanced the stage since the
+    /// loop ended.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }
@@ -123,12 +124,13 @@ impl Shutdown {
         }
     }
 
-    /// Stops on request of another host or an operator. A shutdown that has begun is not hurried.
+    /// Stops on request of another host or an operator. Does not speed up a shutdown that has
+    /// already begun.
     pub(super) fn ordered(&mut self) -> Option<Event> {
         if self.is_running() { self.signal(StopSignal::Interrupt) } else { None }
     }
 
-    /// Ends as a member, to start again and carry out an order.
+    /// Stops without leaving the cluster, so that the agent can restart and carry out `order`.
     pub(super) fn restart_for(&mut self, order: AgentOrder) -> Event {
         self.restart = Some(order);
         self.stage = ShutdownStage::Stopping { leave: false };
@@ -136,7 +138,7 @@ impl Shutdown {
         Event::Stop
     }
 
-    /// Ends with this exit code, if nothing else has asked for the end.
+    /// Stops with this exit code, unless the agent is already stopping.
     pub(super) fn end(&mut self, code: u8) -> Option<Event> {
         if !self.is_running() {
             return None;

@@ -30,9 +30,9 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a command must run after a failure, without printing anything, before its error is
-/// cleared. If the pause before its start was longer, it must run that long, so that a command that
-/// fails repeatedly keeps its error.
+/// How long a restarted command must run without output before its error is cleared. If the pause
+/// before the restart was longer, the command must run for the length of that pause. A command that
+/// fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long output is read after the command has ended. A background process may keep it open.
@@ -139,9 +139,9 @@ struct Watcher {
 
 /// How the command ended.
 enum End {
-    /// With exit code 0.
+    /// The command exited with code 0.
     Clean,
-    /// In any other way, or it did not start.
+    /// The command ended in any other way, or did not start.
     Failed(String),
 }
 
@@ -151,7 +151,8 @@ impl Watcher {
         let mut pause = Duration::ZERO;
         loop {
             let begin = Instant::now();
-            // Looking up the command's user can take long, for example over the network.
+            // The start can be cancelled, since looking up the command's user can take long, for
+            // example over the network.
             let started = cancel.run_until_cancelled(Running::start(&self.line)).await?;
             let (end, lived, printed) = match started {
                 Ok(running) => {

@@ -1,5 +1,5 @@
-//! The task that owns the inotify instance. It reads the kernel's events without waiting for its
-//! own reader: an ID with several events is kept once, until the reader takes it.
+//! The task that owns the inotify instance. It keeps reading the kernel's events even if its
+//! receiver is slow. Several events for one ID are merged until the receiver gets them.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ffi::{OsStr, OsString};
@@ -42,7 +42,7 @@ pub struct WatchEvent {
     pub id: u64,
     /// The path has changed. If false, only the state of the watch has changed.
     pub happened: bool,
-    /// Why the path is not fully watched, if so.
+    /// Why the path is not fully watched; `None` if the watch is complete.
     pub error: Option<WatchError>,
     /// The file was written or truncated and is still open, so its content may be incomplete.
     pub unclosed: bool,
@@ -69,7 +69,7 @@ pub struct WatchRequest {
     pub id: u64,
     /// An absolute path without `.` or `..`.
     pub path: Arc<Path>,
-    /// The part of it to watch.
+    /// The part of the path to watch.
     pub scope: Scope,
 }
 
@@ -89,8 +89,8 @@ pub struct FileWatcherHandle {
 impl FileWatcherHandle {
     /// Watches an absolute, clean path for `id`. Every change after this call is reported.
     ///
-    /// An error states the cause and the next step. As much as possible is watched then, and a
-    /// [`WatchEvent`] without an error follows when the watch is complete.
+    /// An error states the cause and the next step. After an error, the path is watched as far as
+    /// possible. A [`WatchEvent`] without an error follows when the watch is complete.
     pub async fn add(&self, id: u64, path: Arc<Path>, scope: Scope) -> Result<(), WatchError> {
         let errors = self.add_all(vec![WatchRequest { id, path, scope }]).await;
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
@@ -153,7 +153,7 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// The IDs behind announced moves that have begun, by the kernel's number for the move.
+    /// The watch ID of each announced move that has begun, by the move's inotify cookie.
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -247,7 +247,7 @@ impl FileWatcher {
         }
         self.run_commands();
         let errors = ids.into_iter().map(|id| self.error(id)).collect();
-        // The caller may have given up. It then removes the IDs.
+        // Ignore a caller that has stopped waiting: it removes its IDs itself.
         done.send(errors).ok();
     }
 
@@ -339,8 +339,8 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Records writes to files that are watched by themselves. Files in a watched directory are
-    /// reported when they are closed, since a log can be open for days.
+    /// Records writes to files that are watched individually. Files in a watched directory are
+    /// reported only when they are closed, since a log can be open for days.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -348,7 +348,8 @@ impl FileWatcher {
         }
     }
 
-    /// The ID whose announced move, from a temporary name to the final one, ends with this event.
+    /// If this event completes an announced move from a temporary name to the final name, returns
+    /// the ID that announced the move.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {
             self.moves.clear();
@@ -390,7 +391,8 @@ impl FileWatcher {
         }
     }
 
-    /// An error is expected: the kernel itself removes the watch of a deleted directory.
+    /// Removes a watch. Errors are expected, since the kernel itself removes the watch of a deleted
+    /// directory.
     fn disarm(&mut self, wd: Wd) {
         if let Some(descriptor) = self.descriptors.remove(&wd)
             && let Err(error) = self.kernel.remove(descriptor)
@@ -421,8 +423,8 @@ fn trace(dir: &Path, result: &Result<Wd, Refusal>) {
     tracing::trace!(dir = %dir.display(), ?result, "directory armed");
 }
 
-/// The events to request from the kernel. Existing ones are kept, since another path may need them
-/// for the same directory.
+/// The events to request from the kernel. They are added to the directory's existing mask, which
+/// another path may need.
 fn mask(content: bool, follow: bool) -> WatchMask {
     let entries = WatchMask::CREATE
         | WatchMask::DELETE
@@ -457,7 +459,8 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-/// IDs to report, each once, in the order of their events. Their number limits the size.
+/// IDs to report, each once, in the order of their events. The queue cannot grow beyond the number
+/// of IDs.
 #[derive(Debug, Default)]
 struct Pending {
     order: VecDeque<u64>,

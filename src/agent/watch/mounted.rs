@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use super::paths::Wd;
 
-/// Time for which the list of mount points is cached. Watches are added in groups.
+/// Time for which the list of mount points is cached. A short time is enough, since watches are
+/// added in batches.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// List of mount points of this process.

@@ -1,6 +1,6 @@
 //! Decides which directories to watch for the requested paths, and which IDs an event concerns.
 //!
-//! It makes no system calls. [`PathRegistry::next_command`] returns what the caller has to do, and
+//! It makes no system calls. [`PathRegistry::next_command`] returns the caller's next action, and
 //! the caller reports the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -54,7 +54,7 @@ pub enum Scope {
 pub(super) enum Happened {
     /// An entry was created, removed or moved.
     Entry,
-    /// The same for an entry that is a directory.
+    /// A subdirectory was created, removed or moved.
     Directory,
     /// The content or the attributes of an entry have changed, or those of the directory itself.
     Content,
@@ -81,7 +81,7 @@ struct Dir {
     /// How many requests need this directory: each requested path counts in its deepest directory,
     /// and each directory that is needed counts in its parent.
     requests: usize,
-    /// How many watched trees contain it, apart from their own roots.
+    /// How many watched trees contain this directory below their root.
     found: usize,
     /// IDs that watch the entry with this name.
     names: HashMap<Box<OsStr>, IdSet>,
@@ -120,7 +120,7 @@ struct Want {
     path: Arc<Path>,
     scope: Scope,
     /// For a tree: the directories below the path that are known so far.
-    #[expect(clippy::box_collection, reason = "ten thousand have none")]
+    #[expect(clippy::box_collection, reason = "saves memory: most paths are not trees")]
     found: Option<Box<BTreeSet<PathBuf>>>,
 }
 
@@ -145,8 +145,8 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// The last names of the paths in `dirs`, and how many paths end with each. Most events are
-    /// about other names, and then `dirs` need not be searched.
+    /// The final components of the paths in `dirs`, and how many paths end with each. Most events
+    /// are about other names, and then `dirs` need not be searched.
     last_names: HashMap<OsString, usize>,
     /// A watch has several paths if symbolic links lead to the same directory.
     paths: HashMap<Wd, BTreeSet<PathBuf>>,
@@ -192,7 +192,7 @@ impl PathRegistry {
         retried
     }
 
-    /// Adds a request for this directory, and for its ancestors as far as they had none.
+    /// Adds a request for this directory, and for each ancestor that was not needed before.
     fn request(&mut self, path: &Path) {
         for path in path.ancestors() {
             let dir = match self.dirs.get_mut(path) {
@@ -238,8 +238,8 @@ impl PathRegistry {
         self.forget_unused(path)
     }
 
-    /// Records a request for entries of a directory. Sets its watch again if it does not report
-    /// content.
+    /// Records a request for entries of a directory. Sets the directory's watch again if the watch
+    /// does not report content changes yet.
     fn request_entry(&mut self, path: &Path, note: impl FnOnce(&mut Dir)) {
         let Some(dir) = self.dirs.get_mut(path) else { return };
         note(dir);
@@ -322,7 +322,7 @@ impl PathRegistry {
         }
     }
 
-    /// Takes the result of [`WatchCommand::List`].
+    /// Handles the result of [`WatchCommand::List`].
     pub(super) fn listed(&mut self, dir: &Path, directories: Vec<OsString>) {
         for name in directories.into_iter().filter(|name| !is_ours(name)) {
             self.add_to_trees(dir, dir.join(name));
@@ -347,8 +347,8 @@ impl PathRegistry {
         wants.any(|want| want.scope == Scope::Tree)
     }
 
-    /// Tries again to watch directories for which no watch was left. Returns the IDs that this may
-    /// help.
+    /// Tries again to watch directories for which no watch was left. Returns the IDs that may get a
+    /// watch now.
     pub(super) fn retry_starved(&mut self) -> BTreeSet<u64> {
         let starved = std::mem::take(&mut self.starved);
         let ids = starved.iter().flat_map(|dir| self.below(dir)).collect();
@@ -356,8 +356,8 @@ impl PathRegistry {
         ids
     }
 
-    /// The next command, or `None` if all is done. Watches are removed first, so that a number
-    /// which the kernel has just returned is never removed.
+    /// The next command, or `None` if all is done. Removals come first. A later removal could hit a
+    /// watch whose number the kernel has just returned again.
     pub(super) fn next_command(&mut self) -> Option<WatchCommand> {
         if let Some(wd) = self.to_disarm.pop() {
             return Some(WatchCommand::Disarm(wd));
@@ -387,7 +387,7 @@ impl PathRegistry {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
 
-    /// Takes the result of [`WatchCommand::Arm`].
+    /// Handles the result of [`WatchCommand::Arm`].
     pub(super) fn armed(&mut self, path: &Path, content: bool, result: Result<Wd, Refusal>) {
         let Some(dir) = self.dirs.get_mut(path) else {
             self.to_disarm.extend(result);
@@ -426,14 +426,14 @@ impl PathRegistry {
         self.wants.get(&id).map(|want| (&*want.path, want.scope))
     }
 
-    /// Why the ID is not fully watched, if so.
+    /// Why the ID is not fully watched; `None` if its watch is complete.
     pub(super) fn error(&self, id: u64) -> Option<WatchError> {
         let want = self.wants.get(&id).filter(|_| self.refused > 0)?;
         let mut deepest = None;
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // A directory that can be passed but not read only hides changes to its own
+                // A directory that can be traversed but not read only hides changes to its own
                 // entries.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
@@ -486,8 +486,8 @@ impl PathRegistry {
         ids
     }
 
-    /// A fast path for the usual event, on an entry whose name is not that of any watched
-    /// directory. Returns `None` for other events.
+    /// A fast path for the usual event, where no watched directory has the same name as the entry.
+    /// Returns `None` for other events.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {
@@ -569,7 +569,7 @@ impl PathRegistry {
     }
 }
 
-/// Counts a path with this last name.
+/// Counts the final component of this path in `last_names`.
 fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
     if let Some(name) = path.file_name() {
         *last_names.entry(name.to_os_string()).or_default() += 1;

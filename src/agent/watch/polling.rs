@@ -83,7 +83,7 @@ fn stamp(path: &Path, scope: Scope) -> u64 {
     hasher.finish()
 }
 
-/// Sorted, since the order in which the system lists them can change.
+/// Lists a directory. The entries are sorted, since the system's order can change.
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).take(ENTRIES_MAX).collect();
@@ -131,13 +131,13 @@ mod tests {
         };
         check(&[], "nothing");
         fs::write(&file, "1").unwrap();
-        check(&[1], "a file that came");
+        check(&[1], "a new file");
         fs::write(&file, "22").unwrap();
         check(&[1], "its content");
         fs::remove_file(&file).unwrap();
-        check(&[1], "that it went");
+        check(&[1], "its removal");
         fs::write(at("t/a/f"), "").unwrap();
-        check(&[2, 3], "a file in a directory in the directory, which shows in that");
+        check(&[2, 3], "a new file that changes the metadata of a subdirectory");
         fs::write(at("t/a/f"), "1").unwrap();
         check(&[3], "its content");
         std::os::unix::fs::symlink("/nowhere", &file).unwrap();

@@ -27,7 +27,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The longest pause. A process may write all day to a file next to a managed one.
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
-/// The longest time between two irrelevant reads in a row, in addition to the pause between them.
+/// Two irrelevant reads count as consecutive if at most this time, plus the pause, lies between
+/// them.
 const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
@@ -64,7 +65,7 @@ impl InotifyQueue {
         };
         match &mut self.queue {
             Some(Queue::Open(inotify)) => read(inotify, &mut self.buffer).await,
-            _ => Err(io::Error::other("nobody listens any more")),
+            _ => Err(io::Error::other("the inotify queue is closed")),
         }
     }
 
@@ -208,7 +209,7 @@ mod tests {
         }
         for number in 200..200 + 2 * IRRELEVANT_READS {
             let took = event_delay(&mut queue, dir.path(), number).await;
-            assert_eq!(took, Duration::ZERO, "{number}: they are far between");
+            assert_eq!(took, Duration::ZERO, "{number}: rare events cause no pause");
             queue.note_relevance(false, Instant::now());
             tokio::time::advance(2 * GAP_MAX).await;
         }

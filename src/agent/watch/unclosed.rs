@@ -22,7 +22,7 @@ impl Unclosed {
         self.check_at.get_or_insert(now + PAUSE);
     }
 
-    /// The file was closed, or its watch was removed.
+    /// Forgets a file after it was closed or its watch was removed.
     pub(super) fn forget(&mut self, id: u64) {
         self.written.remove(&id);
     }

@@ -15,10 +15,10 @@ use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, Wa
 use crate::engine::VertexId;
 use crate::kind::{MoveAnnouncer, Watch, led_to};
 
-/// How many IDs the graph file has, and the file of rules: one for the file itself, and one for
-/// each path that its symbolic links lead to.
+/// How many IDs are reserved for each source file (the graph file and the file of rules): one for
+/// the file itself, and one for each path that its symbolic links lead to.
 const IDS_PER_SOURCE: u64 = 16;
-/// IDs below this one belong to these two files.
+/// IDs below this value belong to the two source files.
 const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
 
 /// The watches of a vertex. Most vertices watch one path, so everything else is allocated only if
@@ -67,7 +67,7 @@ struct Tick {
     at: Instant,
     vertex: VertexId,
     interval: Duration,
-    /// The epoch of the vertex. The tick is dropped if the vertex has another one now.
+    /// The epoch of the vertex. The tick is dropped if the vertex has a newer epoch.
     epoch: u64,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Watches {
     vertex_watches: HashMap<VertexId, VertexWatches>,
     /// The graph file and the file of rules, with the paths that their symbolic links lead to.
     sources: Vec<(Arc<Path>, Vec<PathBuf>)>,
-    /// For each of these files that is not watched: the error, and when it is checked next.
+    /// For each source file that is not watched: the error, and when it is checked next.
     unwatched: BTreeMap<u64, (String, Instant)>,
 }
 
@@ -139,8 +139,8 @@ impl Watches {
         id < SOURCE_IDS
     }
 
-    /// Watches the targets of the symbolic links in the paths of these files. They may have
-    /// changed.
+    /// Watches the current targets of the symbolic links that lead to the graph file and the file
+    /// of rules.
     pub(crate) async fn follow_links(&mut self) {
         for at in 0..self.sources.len() {
             let (path, known) = &self.sources[at];
@@ -168,7 +168,8 @@ impl Watches {
         }
     }
 
-    /// Records whether one of these files is watched. The same error is logged once.
+    /// Records whether the graph file or the file of rules is watched. The same error is logged
+    /// once.
     pub(crate) fn take_source_event(&mut self, id: u64, error: Option<WatchError>, now: Instant) {
         let before = self.unwatched.remove(&id);
         let Some(WatchError { message, .. }) = error else { return };
@@ -183,7 +184,7 @@ impl Watches {
         self.unwatched.insert(id, (message, now + POLL));
     }
 
-    /// Whether one of these files is not watched and has to be checked now.
+    /// Whether the graph file or the file of rules has no watch and must be polled now.
     pub(crate) fn source_due(&mut self, now: Instant) -> bool {
         let due = self.unwatched.values_mut().filter(|(_, at)| *at <= now);
         due.map(|(_, at)| *at = now + POLL).count() > 0
@@ -336,7 +337,7 @@ impl Watches {
         self.commands.stop(at_once).await;
     }
 
-    /// Takes an event of a path or a command. Returns `None` if its watch was removed.
+    /// Handles an event of a path or a command. Returns `None` if its watch was removed.
     pub(crate) fn take_event(&mut self, event: WatchEvent) -> Option<WatchNews> {
         let vertex = self.paths.get(&event.id)?.clone();
         let before = self.error_of(&vertex);
@@ -356,8 +357,8 @@ impl Watches {
         Some(WatchNews { vertex, watching, happened: event.happened })
     }
 
-    /// Records the state of one watch. It is no error if the kernel has no watches left, since the
-    /// path is polled then.
+    /// Records the state of one watch. It is not an error if the kernel has no watches left, since
+    /// the path is polled then.
     fn record_state(&mut self, id: u64, vertex: &VertexId, error: Option<WatchError>) {
         let works = error.as_ref().is_none_or(|error| error.exhausted);
         if works && let Some(errors) = self.errors.get_mut(vertex) {

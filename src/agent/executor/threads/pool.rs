@@ -27,7 +27,7 @@ const STUCK: Duration = Duration::from_millis(100);
 /// one job.
 const REPORT_BATCH: usize = 16;
 
-/// If other jobs wait, results are reported at the latest this long after the first job began.
+/// The longest delay of a report while other jobs wait, counted from the start of the first job.
 const REPORT_DELAY: Duration = Duration::from_millis(4);
 
 /// A job with the result `T`. It uses the thread's cache `S`.
@@ -53,15 +53,16 @@ struct Shared<T, S: 'static> {
     finished: Notify,
     /// The loop to poll when results are available, which avoids waking another thread.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
-    /// Creates a cache. Only jobs that existed at that time may use it, and only until their
-    /// results are reported.
+    /// Creates a cache. Only jobs that were submitted before its creation may use it, and only
+    /// until their results are reported.
     new_cache: Box<dyn Fn() -> S + Send + Sync>,
     /// How many threads work at a time if none of them hangs.
     usual: usize,
 }
 
 struct State<T, S> {
-    /// Limited by the callers, since a resource has one run at a time.
+    /// Jobs that wait for a thread. Their number is limited, since a resource has one run at a
+    /// time.
     waiting: VecDeque<Numbered<T, S>>,
     /// The number of the newest job.
     newest: u64,
@@ -75,7 +76,7 @@ struct State<T, S> {
     reporting: usize,
     /// Threads that wait without a time limit, or that have just been started.
     idle: usize,
-    /// Whether a waiting thread checks if the others hang.
+    /// Whether a waiting thread is monitoring the working threads for hangs.
     supervised: bool,
     /// How many jobs have ended.
     ended: u64,
@@ -223,7 +224,8 @@ impl<T, S> Shared<T, S> {
 }
 
 impl<T: Send + 'static, S> Shared<T, S> {
-    /// Adds a thread for waiting jobs, unless enough of them work and another one supervises them.
+    /// Adds a thread for waiting jobs, unless enough threads are working and one more is monitoring
+    /// them for hangs.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -265,8 +267,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report results first: this job may take long, and no thread supervises the others
-                // if no job waits.
+                // Report results first, since this job may take long. While the queue is empty, no
+                // supervising thread would report them.
                 cache = None;
                 state = self.report(state);
             }
@@ -394,7 +396,7 @@ mod tests {
         hung.push(hang(60));
         pool.submit(61, |()| 61).unwrap();
         pool.run_now(61);
-        assert_eq!(pool.finished().await, [61], "it was given up and waits for nobody");
+        assert_eq!(pool.finished().await, [61], "a cancelled job does not wait");
         drop(hung);
         let mut rest = 0;
         while rest < THREADS_MAX {
@@ -424,7 +426,7 @@ mod tests {
             tokio::time::timeout(Duration::from_secs(60), wait)
                 .await
                 .expect("all results are reported");
-            assert_eq!(reported, hanging, "those that hang are not");
+            assert_eq!(reported, hanging, "hanging jobs are not reported");
             drop(hung);
         }
     }
@@ -452,7 +454,7 @@ mod tests {
     async fn panicking_job_does_not_end_its_thread() {
         let pool = Pool::new(|| ());
         for number in 0..2 * THREADS_MAX as u64 {
-            pool.submit(number, |()| panic!("of a job")).unwrap();
+            pool.submit(number, |()| panic!("a job panics")).unwrap();
         }
         pool.submit(99, |()| 7).unwrap();
         assert_eq!(pool.finished().await, [7]);
@@ -472,7 +474,7 @@ mod tests {
         let mut left = 200;
         while left > 0 {
             for (came, made) in pool.finished().await {
-                assert!(made >= came, "made as number {made}, when {came} were there already");
+                assert!(made >= came, "the job got cache {made}, expected at least {came}");
                 left -= 1;
             }
         }

@@ -24,13 +24,13 @@ pub(crate) trait LoopPoll: Send + Sync {
     fn poll_now(&self);
 }
 
-/// Wraps a future so that other threads can poll it. It has the same result.
+/// Wraps a future so that other threads can poll it. The relay returns the future's result.
 pub(crate) struct Relay<T> {
     shared: Arc<Shared<T>>,
 }
 
 struct Shared<T> {
-    /// `None` after the end.
+    /// The wrapped future; `None` once it has completed.
     future: Mutex<Option<BoxFuture<'static, T>>>,
     /// Whether there may be news that no poll has seen.
     has_news: AtomicBool,

@@ -113,7 +113,7 @@ async fn lines_with_text_are_events() {
         lines.flush().await.unwrap();
         assert_eq!(next(&mut receiver).await, event(7));
     }
-    assert_eq!(left(&receiver), 0, "three lines that hold something are three events");
+    assert_eq!(left(&receiver), 0, "three non-blank lines cause three events");
     commands.stop(false).await;
 }
 
@@ -158,7 +158,7 @@ async fn failure_is_reported_once_and_cleared_after_recovery() {
     .await;
     assert_eq!(left(&receiver), 0);
     fs::write(&good, "").unwrap();
-    assert_eq!(next(&mut receiver).await, runs(1), "that it is over is no event either");
+    assert_eq!(next(&mut receiver).await, runs(1), "a cleared error is not a change");
     commands.stop(false).await;
 }
 
@@ -199,9 +199,9 @@ async fn many_lines_are_combined_into_few_events() {
     }
     assert!(begin.elapsed() >= 4 * REPORT_PAUSE, "{:?}", begin.elapsed());
     // The reader stops here.
-    condition("there is more to tell", || left(&receiver) == 1).await;
+    condition("an event is pending", || left(&receiver) == 1).await;
     commands.stop(false).await;
-    assert_eq!(left(&receiver), 1, "however much was printed");
+    assert_eq!(left(&receiver), 1, "any amount of output leaves one event");
 }
 
 #[tokio::test]

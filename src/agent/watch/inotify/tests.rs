@@ -51,7 +51,8 @@ impl Scene {
         timeout(PATIENCE, next).await.unwrap_or_else(|_| panic!("{id} was not reported"))
     }
 
-    /// Returns the IDs of all events up to now. A change to the marker file creates the last one.
+    /// Returns the IDs of all events up to now. A change to the marker file creates the final
+    /// event.
     async fn drain(&mut self, marker: u64, name: &str) -> BTreeSet<u64> {
         fs::write(self.path(name), "marker").unwrap();
         let mut seen = BTreeSet::new();
@@ -69,7 +70,7 @@ impl Scene {
     }
 }
 
-/// How many watches the inotify instance has that watches this directory.
+/// Counts the watches of the inotify instance that watches this directory.
 fn kernel_watches(dir: &std::path::Path) -> usize {
     let inode = std::os::unix::fs::MetadataExt::ino(&fs::metadata(dir).unwrap());
     let mine = format!(" ino:{inode:x} ");
@@ -303,7 +304,7 @@ async fn change_in_a_new_subdirectory_of_a_tree_is_reported() {
     scene.expect(1).await;
     scene.drain(2, "marker").await;
     fs::write(scene.path("z/0/b/c/f"), "elsewhere").unwrap();
-    assert_eq!(scene.drain(2, "marker").await, BTreeSet::new(), "it is no part of it any more");
+    assert_eq!(scene.drain(2, "marker").await, BTreeSet::new(), "the file has left the tree");
 }
 
 #[tokio::test]

@@ -209,7 +209,7 @@ fn overflow_reports_every_id_and_sets_all_watches_again() {
     world.dirs.insert("/b".into(), world.inodes);
     assert_eq!(world.registry.event(-1, Happened::Overflow, None), ids(&[1, 2]));
     world.settle();
-    assert_eq!(world.entry("/b/f"), ids(&[2]), "what appeared unseen is watched");
+    assert_eq!(world.entry("/b/f"), ids(&[2]), "a directory whose event was lost is watched");
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn tree_is_watched_at_every_depth() {
     assert_eq!(world.registry.watches(), 7);
     assert_eq!(world.entry("/t/new/x/y/f"), ids(&[1]));
     assert_eq!(world.take("/t/new"), ids(&[1]));
-    assert_eq!(world.registry.watches(), 4, "what went is not watched any more");
+    assert_eq!(world.registry.watches(), 4, "removed directories are not watched");
     assert_eq!(world.take("/t"), ids(&[1]));
     assert_eq!(world.registry.watches(), 1);
     world.mkdir("/t");
@@ -284,7 +284,7 @@ fn nested_trees_and_files_share_watches() {
     assert_eq!(world.entry("/t/a/b/c/f"), ids(&[2]));
     world.registry.remove(2);
     world.settle();
-    assert_eq!(world.registry.watches(), 4, "the file's own way");
+    assert_eq!(world.registry.watches(), 4, "only the file's ancestors are watched");
     assert_eq!(world.entry("/t/a/b/f"), ids(&[3]));
 }
 
@@ -316,20 +316,20 @@ fn temporary_files_of_the_agent_are_not_reported() {
     world.registry.add(2, Path::new("/d").into(), Scope::Children);
     world.settle();
     world.add(3, "/d/.quorate-asked");
-    assert_eq!(world.registry.watches(), 3, "what was left over is not watched either");
+    assert_eq!(world.registry.watches(), 3, "a leftover temporary directory is not watched");
     for happened in [Happened::Entry, Happened::Content] {
         assert_eq!(world.entry_of("/t/.quorate-4567", happened), ids(&[]));
         assert_eq!(world.entry_of("/d/.quorate-4567", happened), ids(&[]));
     }
     assert_eq!(world.mkdir("/t/.quorate-89ab"), ids(&[]));
     assert_eq!(world.registry.watches(), 3);
-    assert_eq!(world.entry("/d/.quorate-asked"), ids(&[3]), "who wants it by name");
-    assert_eq!(world.entry("/t/f"), ids(&[1]), "what it is renamed to");
+    assert_eq!(world.entry("/d/.quorate-asked"), ids(&[3]), "only the ID that requested this name");
+    assert_eq!(world.entry("/t/f"), ids(&[1]), "the final name is reported");
 }
 
 proptest! {
-    /// Creates and removes directories at random. Each change to a requested path must be reported,
-    /// and exactly the existing directories that it needs may be watched.
+    /// Creates and removes directories at random. Each change to a requested path must be reported.
+    /// The watches must cover exactly the existing directories that these paths need.
     #[test]
     fn every_change_to_a_requested_path_is_reported(
         steps in prop::collection::vec((0..3u8, 0..14usize), 1..60),
@@ -372,8 +372,8 @@ proptest! {
         }
     }
 
-    /// The same for trees: each change in a tree must be reported, and exactly the root and the
-    /// existing directories of the trees may be watched.
+    /// Changes watched trees at random. Each change must be reported. The watches must cover
+    /// exactly the root and the existing directories of the trees.
     #[test]
     fn every_change_in_a_tree_is_reported(
         steps in prop::collection::vec((0..4u8, 0..14usize), 1..60),

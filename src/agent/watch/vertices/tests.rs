@@ -32,7 +32,7 @@ async fn missing_kernel_watch_is_no_error() {
     let mut watches = on(file_watcher);
     let (one, two) = (vertex("one"), vertex("two"));
     let start = Instant::now();
-    assert_eq!(add(&mut watches, &one, "/one", start).await, Ok(()), "it is no error");
+    assert_eq!(add(&mut watches, &one, "/one", start).await, Ok(()), "the path is polled");
     assert_eq!(add(&mut watches, &two, "/two", start).await, Ok(()));
     assert_eq!((watches.next_tick(), watches.polled.len()), (None, 1));
     let (id, _) = watches.paths.iter().find(|(_, vertex)| **vertex == one).unwrap();
@@ -101,7 +101,7 @@ async fn working_watch_does_not_clear_the_error_of_another() {
     assert_eq!(tell(2, Some("c is gone")), None, "one reason is enough");
     assert_eq!(tell(0, None), Some(Some("c is gone".to_owned())));
     assert_eq!(tell(0, None), None);
-    assert_eq!(tell(2, None), Some(None), "only now all are well");
+    assert_eq!(tell(2, None), Some(None), "all watches work again");
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn vertex_is_watched_when_all_its_commands_have_started() {
     let entry = Watch::Path { path: Path::new("/a").into(), children: false };
     let command = || Watch::Command(crate::kind::process::Line::default());
     let wanted = vec![(one.clone(), vec![command(), entry, command()])];
-    assert_eq!(watches.add_all(wanted, Instant::now()).await, [], "nobody waits for them");
+    assert_eq!(watches.add_all(wanted, Instant::now()).await, [], "the result comes later");
     let mut tell = |id, happened, why: Option<&str>| {
         let error = why.map(|why| WatchError::from(why.to_owned()));
         let news = watches.take_event(WatchEvent { id, happened, error, unclosed: false }).unwrap();
@@ -180,5 +180,5 @@ async fn unwatched_graph_file_is_polled() {
     watches.take_source_event(0, None, first);
     assert_eq!(watches.next_tick(), None);
     watches.take_source_event(0, Some("denied".to_owned().into()), first);
-    assert!(watches.source_due(first + POLL), "whatever the reason is");
+    assert!(watches.source_due(first + POLL), "any watch error leads to polling");
 }
