@@ -23,7 +23,7 @@ pub(super) struct Which {
 impl Which {
     /// Returns the state directory of the running agent.
     pub(super) fn folder(&self) -> Result<PathBuf, String> {
-        // The answer does not matter, and this one is the quickest.
+        // Any answer shows that the agent runs, and the metrics are the quickest to get.
         self.find(Topic::Metrics).map(|(folder, _)| folder)
     }
 
@@ -66,7 +66,8 @@ impl Which {
         }
         if let Some(name) = &self.hostname {
             let usual = ask(&default_state_dir(&around, name)?, topic);
-            // This host name may belong to a service or to an agent with a temporary directory.
+            // Also search other directories: the agent may be a service or use a temporary
+            // directory.
             let others = socket_dirs(&around).into_iter().filter(|folder| belongs_to(folder, name));
             return usual.or_else(|why| others.flat_map(|one| ask(&one, topic)).next().ok_or(why));
         }

@@ -62,7 +62,7 @@ fn expand(path: &Path, home: Option<&Path>) -> Result<PathBuf, String> {
     }
 }
 
-/// `run site.yaml` means `run yaml site.yaml`.
+/// Parses `run site.yaml` as `run yaml site.yaml`.
 fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> Option<ArgMatches> {
     let Some(ContextValue::String(word)) = refusal.get(ContextKind::InvalidSubcommand) else {
         return None;
@@ -72,7 +72,7 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
         return None;
     }
-    // The same word can also be the value of an earlier option.
+    // Try each position of the word, since it can also be the value of an earlier option.
     let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();
@@ -81,7 +81,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     })
 }
 
-/// Names the variable instead of the flag if its value is invalid.
+/// If an invalid value came from an environment variable, names the variable in the error instead
+/// of the flag.
 fn name_variables(command: &Command, args: &[OsString], mut refusal: Error) -> Error {
     for kind in [ContextKind::InvalidArg, ContextKind::PriorArg] {
         if let Some(ContextValue::String(shown)) = refusal.get(kind)

@@ -77,7 +77,7 @@ struct AcceptArgs {
 struct ExplainArgs {
     /// Show the steps for one export: KIND[NAME]
     resource: Option<String>,
-    /// Show only exports of this host
+    /// Show only the exports of HOST
     #[arg(long, value_name = "HOST")]
     from: Option<String>,
     /// Read the exports from this file instead of asking the agent
@@ -86,7 +86,7 @@ struct ExplainArgs {
     /// Test the collect rules of this graph file
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
-    /// Test the rules as this host; without --exports, on the current exports
+    /// Test the rules as if on HOST; uses the current exports unless --exports is given
     #[arg(long, alias = "host", value_name = "HOST")]
     on: Option<String>,
     /// Print one JSON document

@@ -31,7 +31,7 @@ pub(super) struct Args {
 enum What {
     /// The hosts of the site.
     Hosts,
-    /// What is exported, as KIND[NAME].
+    /// The exports, as KIND[NAME].
     Exports,
     /// The numbers of deploys.
     Deploys,

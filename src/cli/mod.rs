@@ -154,7 +154,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Returns the exit code after writing output. It is no error if the reader has closed the pipe.
+/// Returns the exit code after writing output. It is not an error if the reader has closed the
+/// pipe.
 fn exit_after(written: std::io::Result<()>) -> ExitCode {
     match written {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {

@@ -337,7 +337,7 @@ enum FrontEnd {
         /// Graph file; `-` reads standard input once
         file: PathBuf,
     },
-    /// Run without a graph, only as part of the cluster
+    /// Run without a graph file; in a cluster, follow `quorate deploy`
     Empty,
 }
 

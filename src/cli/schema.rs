@@ -9,7 +9,7 @@ Examples:
   quorate schema --output ~/.config/quorate.schema.json
   # yaml-language-server: $schema=~/.config/quorate.schema.json     the first line of a graph file
 
-Editors use it to complete and check names and types. `quorate check` finds more mistakes: \
+Editors use the schema to complete and check names and types. `quorate check` finds more mistakes: \
 duplicate names, edges to missing resources, cycles, and invalid values of fields.";
 
 /// Arguments of `schema`.

@@ -31,7 +31,8 @@ impl CommandError {
         CommandError::failed("")
     }
 
-    /// The answer belongs to another request, so the agent probably has another version.
+    /// The error for an answer that does not match the request. The agent probably runs another
+    /// version.
     pub(super) fn unexpected() -> Self {
         CommandError::failed(super::UNEXPECTED_ANSWER)
     }

@@ -27,7 +27,7 @@ Exit codes: 0 healthy; 1 no running agent, a failed or blocked resource, an expo
 applied or not published, or a rejected graph file; 2 invalid command line. With --watch: 0 after \
 ctrl-c, 1 when the agent stops.";
 
-/// How many reasons are shown why a host has not converged.
+/// The maximum number of reasons to show for a host that has not converged.
 const MAX_OBSTACLES: usize = 3;
 
 /// Arguments of `status`.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::cluster::tls::{Secret, TlsFlags};
 
-/// The flags. Their names are etcd's where etcd has one.
+/// The TLS flags. They use etcd's names where etcd has the same flag.
 #[derive(clap::Args)]
 #[command(next_help_heading = "Security")]
 #[group(skip)]

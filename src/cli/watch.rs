@@ -22,7 +22,7 @@ use crate::agent::tell;
 const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How often the ages on a terminal are updated. This needs no request to the agent.
 const AGE_INTERVAL: Duration = Duration::from_secs(1);
-/// The assumed height of a terminal that does not report it.
+/// The assumed height of a terminal that does not report its size.
 const DEFAULT_ROWS: u16 = 24;
 
 /// Shows each new status. Returns 0 after ctrl-c, and 1 when the agent ends.

@@ -23,7 +23,7 @@ Examples:
 Run these commands on a voter of a cluster that issues its own certificates. etcd identifies each \
 host by the name in its certificate. `quorate exports policy` decides what a host can export. \
 Powerful kinds such as `exec` need a rule that allows them. After `enable`, hosts publish their \
-exports again. For etcdctl, an operator certificate is stored next to that of the voter.";
+exports again. For etcdctl, an operator certificate is stored next to the voter's certificate.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -52,7 +52,7 @@ enum Verb {
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]
     Revoke {
-        /// Its name; `quorate cluster auth status` lists all
+        /// Name of the machine, as listed by `quorate cluster auth status`
         name: String,
         #[command(flatten)]
         ask: Ask,

@@ -18,9 +18,9 @@ use crate::ident::counted;
 const SIZE: &str = "\
 Examples:
   quorate cluster size                       show the desired number of voters, and pending steps
-  quorate cluster size 5                     print the plan, change it, and wait until it is done
+  quorate cluster size 5                     print the plan, start the change, and wait for it
   quorate cluster size 3 --dry-run           only print the plan
-  quorate cluster size 5 --no-wait           do not wait until it is done
+  quorate cluster size 5 --no-wait           do not wait for the change
 
 Choose an odd number: 4 voters tolerate one failure, like 3. With --no-wait, or after ctrl-c, the \
 change continues.";
@@ -178,8 +178,8 @@ pub(super) fn leave(args: &Leave) -> Result<u8, CommandError> {
     print_done(&args.wait, &planned, &format!("{host} has left"))
 }
 
-/// Checks whether the agent has left the cluster. It has ended, so this is read from its state
-/// directory.
+/// Checks whether the agent has left the cluster. The agent has exited, so the check reads its
+/// state directory.
 fn check_left(folder: &Path, host: &str) -> Result<(), CommandError> {
     let text = std::fs::read_to_string(folder.join("identity.json")).unwrap_or_default();
     let left = StateIdentity::parse(&text).is_ok_and(|identity| identity.phase == Phase::None);
@@ -250,7 +250,7 @@ fn print_plan(planned: &Planned, wait: &Wait) -> Result<bool, CommandError> {
     Ok(waits)
 }
 
-/// Waits for a change that must not end the agent.
+/// Waits for a change. Fails if the agent stops in the meantime.
 fn wait_with_agent(
     folder: &Path,
     wait: &Wait,

@@ -176,12 +176,13 @@ fn ask_in(folder: &std::path::Path, request: &Request) -> Result<Answer, Command
     }
 }
 
-/// The answer belongs to another request, so the agent probably has another version.
+/// The error for an answer that does not match the request. The agent probably runs another
+/// version.
 fn unexpected() -> CommandError {
     CommandError::failed(super::UNEXPECTED_ANSWER)
 }
 
-/// Prints a text. It is no error if the reader has closed the pipe.
+/// Prints a text. It is not an error if the reader has closed the pipe.
 fn print(text: &str) -> Result<u8, CommandError> {
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {

@@ -1,5 +1,5 @@
-//! `quorate cluster recover` restores a cluster through its agent. If the agent is stopped, it
-//! changes the state directory itself.
+//! `quorate cluster recover` restores a cluster through its agent. If the agent is stopped, the
+//! command changes the state directory itself.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -24,8 +24,8 @@ Examples:
                                              recover after the addresses of all hosts changed
   quorate cluster recover --snapshot FILE    create a new cluster from a snapshot
 
-Run this command on one host only, and make sure that the lost hosts do not come back. It is \
-rejected while this host can reach enough voters for a quorum. The data is first copied to \
+Run this command on one host only, and make sure that the lost hosts do not come back. The command \
+is rejected while this host can reach enough voters for a quorum. The data is first copied to \
 archive/ in the state directory. The other hosts join again by themselves. After a restore from a \
 snapshot, they need `quorate cluster rejoin`. If the agent is running, it restarts.";
 
@@ -60,7 +60,7 @@ struct Wanted {
     /// Restore the cluster from the data of this host
     #[arg(long)]
     lost_quorum: bool,
-    /// Do the same after the addresses of all hosts have changed
+    /// Like --lost-quorum, but after the addresses of all hosts have changed
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

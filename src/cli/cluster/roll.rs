@@ -23,7 +23,7 @@ process, with the same arguments.";
 /// How often to check the cluster. Nothing reports that members have caught up or stayed healthy.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How careful a rolling restart is.
+/// The timing and safety options of a rolling restart.
 #[derive(clap::Args)]
 pub(super) struct Pace {
     /// How long all hosts must be healthy before the next restart, in seconds
@@ -52,7 +52,7 @@ impl Pace {
 pub(super) struct Args {
     #[command(flatten)]
     pace: Pace,
-    /// Only print the order
+    /// Only print the order of the restarts
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

@@ -24,7 +24,7 @@ Snapshots are stored in snapshots/ in the state directory. The agent keeps the n
 and the newest five automatic ones. It removes automatic ones earlier if the disk is almost full. \
 Each voter except the leader saves a snapshot every six hours, and so does a single voter. The \
 agent also tries to save one before `quorate cluster remove` and before the size shrinks. If that \
-fails, the change continues and reports it.";
+fails, the change continues and the failure is reported.";
 
 /// Arguments of `cluster snapshot`.
 #[derive(clap::Args)]

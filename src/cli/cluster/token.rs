@@ -67,7 +67,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     print(&format!("{}\n", made.token.expose()))
 }
 
-/// Accepts an address, or a URL and returns its host.
+/// Parses an address. For a URL, returns its host part.
 fn parse_shared_address(text: &str) -> Result<String, String> {
     if text.parse::<IpAddr>().is_ok() {
         return Ok(text.to_owned());

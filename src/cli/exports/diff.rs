@@ -1,4 +1,4 @@
-//! `quorate exports diff FILE` compares what this host would publish for a graph file with what it
+//! `quorate exports diff FILE` compares the exports in a graph file with the exports that this host
 //! publishes now.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -41,7 +41,7 @@ enum Verb {
     /// List the exports of all hosts
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     List {
-        /// Show only exports of this host
+        /// Show only the exports of HOST
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Show only exports to this channel
@@ -63,7 +63,7 @@ enum Verb {
     Get {
         /// KIND[NAME]
         export: String,
-        /// Show only exports of this host
+        /// Show only the exports of HOST
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Print one JSON document
@@ -74,8 +74,8 @@ enum Verb {
     },
     /// Show how a graph file would change the exports of this host
     #[command(after_help = format!(
-        "Examples:\n  quorate exports diff site.yaml\n\nThe file is read for the host of the agent \
-         that answers, with its labels.\n\n{EXIT_CODES}"
+        "Examples:\n  quorate exports diff site.yaml\n\nThe file is evaluated with the host name \
+         and labels of the selected agent.\n\n{EXIT_CODES}"
     ))]
     Diff {
         /// Graph file
@@ -97,7 +97,7 @@ enum Verb {
         /// Remove the exports of all hosts that are gone
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
-        /// Remove all exports of this host, even permanent ones
+        /// Remove all exports of HOST, even permanent ones
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Only show what would be removed
