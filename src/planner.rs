@@ -44,7 +44,7 @@ pub(crate) struct Input<'a> {
     pub(crate) program: &'a Arc<Program>,
     /// This host, with its labels.
     pub(crate) me: &'a ThisHost,
-    /// The settings of operators for hosts and exports.
+    /// The site data: host labels, decommissioned hosts and the export policy.
     pub(crate) site: &'a Arc<Site>,
     /// The exports of all hosts.
     pub(crate) exports: &'a [Arc<Export>],
@@ -61,8 +61,8 @@ pub(crate) struct Plan {
     /// False if some exports are not applied now but may have been applied earlier. Resources made
     /// from them must then not change.
     pub(crate) is_whole: bool,
-    /// Whether the graph differs from the previous one at most in the values of other hosts'
-    /// resources. The exports of this host are then unchanged.
+    /// Whether only the field values of collected resources may have changed since the previous
+    /// graph. The exports of this host are then unchanged.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
@@ -121,8 +121,8 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner that also removes the resources in `pending_removals`, which earlier agent
-    /// runs created, when no host exports them any more.
+    /// Creates a planner. `pending_removals` lists resources of earlier agent runs, which the
+    /// planner removes once no host exports them.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -133,8 +133,8 @@ impl Planner {
         Planner { collected: collected.to_vec(), ..Planner::default() }
     }
 
-    /// The graph that should run now. If the program has mistakes, returns them. The previous graph
-    /// and the collected resources then stay.
+    /// Plans the graph that should run now. If the program has mistakes, returns them, and keeps
+    /// the previous graph and the collected resources.
     pub(crate) fn step(
         &mut self,
         now: Duration,
@@ -143,8 +143,8 @@ impl Planner {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
-            // This must come before the step of the rules. If the program is rejected, the rules
-            // must keep their waits and their last sets.
+            // Check for duplicates before the rules are evaluated. If the program is rejected, the
+            // rules must keep their timers and their last sets of exports.
             declared_twice(&program.on_host(me))?;
         }
         let removed = std::mem::take(&mut self.removed);
@@ -261,7 +261,7 @@ impl Planner {
         &self.collected
     }
 
-    /// When the next step is due even if nothing changes, on the clock of the steps.
+    /// When the next step is due even if nothing changes. Uses the same clock as [`Planner::step`].
     pub(crate) fn next_look(&self) -> Option<Duration> {
         self.next_look
     }
@@ -276,7 +276,7 @@ impl Planner {
         self.is_waiting
     }
 
-    /// How many exports were judged in the last step. Only changed exports are judged.
+    /// How many exports the rules evaluated in the last step. They evaluate only changed exports.
     pub(crate) fn judged(&self) -> usize {
         self.judged
     }
@@ -330,7 +330,7 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. Those without `hosts` were already
+/// Reports resources that are declared twice on this host. Resources without `hosts` were already
 /// compared when the file was read.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {

@@ -3,8 +3,8 @@
 //! The data is encrypted once with a key of its own (ChaCha20-Poly1305). This key is encrypted for
 //! each host with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). All random values are
 //! derived from the sender's private key, the data and the recipients. Sealing the same data again
-//! therefore gives the same bytes, which tells an observer nothing else, and a bad random number
-//! generator cannot weaken the encryption.
+//! therefore gives the same bytes. An observer learns only that the data is unchanged. A bad random
+//! number generator cannot weaken the encryption.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -120,7 +120,7 @@ impl PrivateKey {
         // The key is used for this data only, so a constant nonce is safe.
         let bytes = ChaCha20Poly1305::new(&(*content).into())
             .encrypt(&Nonce::default(), payload)
-            .expect("what fits memory is shorter than the cipher's bound of 256 GiB");
+            .expect("data in memory is below the cipher's limit of 256 GiB");
         Ok(SealedData { keys, bytes })
     }
 
@@ -242,7 +242,7 @@ mod tests {
             assert_eq!(&**opened, b"secret");
         }
         assert_eq!(open(&key(2), b"here", "h1", &lock), None, "another key");
-        assert_eq!(open(&key(9), b"here", "h1", &lock), None, "not even who sealed it");
+        assert_eq!(open(&key(9), b"here", "h1", &lock), None, "even the sender cannot open it");
         assert_eq!(open(&key(1), b"there", "h1", &lock), None, "another context");
         assert_eq!(open(&key(1), b"here", "h2", &lock), None, "another name");
         assert!(!lock.bytes.windows(6).any(|window| window == b"secret"));

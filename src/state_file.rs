@@ -6,23 +6,23 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// What the content has to survive.
+/// The event that the content has to survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Survives {
     /// The end of the agent.
     Restart,
-    /// A power failure, too: waits for the disk.
+    /// A power failure as well. The write waits until the data is on the disk.
     PowerFailure,
 }
 
 /// Writes the file. Its directory has to exist.
 ///
 /// # Errors
-/// The file system refuses. The old content stays.
+/// The file system returns an error. The file then keeps its old content.
 pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     let draft = draft(path);
-    // An agent that was killed may have left a draft, with rights of its own.
+    // Remove any draft that a killed agent has left, since it may have other permissions.
     match std::fs::remove_file(&draft) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -39,7 +39,7 @@ pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Resu
     Ok(())
 }
 
-/// The same on a thread that may block.
+/// Like [`write()`], but runs on a thread that may block.
 ///
 /// # Errors
 /// As [`write()`].
@@ -53,7 +53,7 @@ pub(crate) async fn write_from_task(
     written.await.unwrap_or_else(|failure| Err(io::Error::other(failure)))
 }
 
-/// `NAME.new` beside the file.
+/// The path of the temporary file: `NAME.new` in the same directory.
 fn draft(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");

@@ -73,8 +73,8 @@ pub enum Event {
     Due,
     /// Runs all failed vertices again.
     Revive,
-    /// Whether the graph is complete. While it is `false`, resources of other hosts are still
-    /// expected and the engine does not converge. The default is `true`.
+    /// Whether the graph is complete. While the value is `false`, resources of other hosts are
+    /// still expected and the engine does not converge. The default is `true`.
     Complete(bool),
     /// Starts no runs until [`Event::Resume`].
     Pause,

@@ -20,7 +20,7 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // The resource starts or stops to notify along its edges.
+                // Use the slow path if the resource starts or stops counting its events as changes.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

@@ -48,8 +48,8 @@ impl Engine {
     }
 
     /// Splits the slots into those to keep and those to replace or remove, both sorted by id. Equal
-    /// vertices are kept. If the graph changed, failed ones with `rewatch` are replaced all the
-    /// same.
+    /// vertices are kept. If the graph changed, failed vertices with `rewatch` are replaced even if
+    /// they are equal.
     fn partition_slots(&mut self, new: &Graph) -> (Vec<VertexState>, Vec<VertexState>) {
         let slots = std::mem::take(&mut self.slots);
         let Some(old) = &self.graph else { return (slots, Vec::new()) };
@@ -134,7 +134,7 @@ impl Engine {
     }
 
     /// Gives every slot a higher rank than its predecessors. The compiler rejects cycles; slots on
-    /// one would keep rank 0 and wait for each other forever.
+    /// a cycle would keep rank 0 and wait for each other forever.
     fn rank(&mut self) {
         let edges = self.slots.iter().enumerate().flat_map(|(from, slot)| {
             slot.successors.iter().map(move |successor| (from, successor.to))

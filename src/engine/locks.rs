@@ -60,8 +60,8 @@ impl Locks {
         }
     }
 
-    /// Takes all of these locks for a waiting slot. Returns `false` if one of them is not free for
-    /// it.
+    /// Takes all of these locks for a waiting slot. Returns `false` if any lock is not available to
+    /// the slot.
     pub(super) fn take(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) -> bool {
         let first = |one: &Semaphore| self.first_in_queue(one).any(|next| next == (ticket, at));
         if !locks.iter().all(first) {
@@ -75,8 +75,8 @@ impl Locks {
         true
     }
 
-    /// Returns the slots that may take a lock that has changed, as far as this lock is concerned.
-    /// Returns each changed lock once, and `None` when there are no more.
+    /// Picks the next lock that has changed, and returns the slots at the front of its queue. These
+    /// slots may still need other locks. Returns `None` when no changed lock is left.
     pub(super) fn candidates(&mut self) -> Option<Vec<(Ticket, usize)>> {
         let one = self.changed.pop_first()?;
         Some(self.first_in_queue(&one).collect())

@@ -130,7 +130,7 @@ impl Engine {
         self.inherited_refreshes.clear();
     }
 
-    /// Returns the refreshes that no run has started with, as pairs of sender and receiver.
+    /// Returns the refreshes that no run has begun to handle, as pairs of sender and receiver.
     pub fn unhandled_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
         let of = |slot: &VertexState| {
             let to = slot.id.resource.clone();
@@ -297,7 +297,7 @@ impl Engine {
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // A start does not let others overtake either: it leaves the queue and occupies the lock.
+        // A starting run occupies the lock as it leaves the queue, so no other slot can overtake.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {

@@ -10,15 +10,15 @@ pub(super) struct Run {
     pub(super) covered_reasons: u64,
     /// The run was started by a change that has not been passed on yet.
     pub(super) pending_change: bool,
-    /// A predecessor changed or recovered since it started.
+    /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,
-    /// Time at which it is cancelled.
+    /// Time at which the run is cancelled.
     pub(super) deadline: Option<Timestamp>,
     /// Cancellation was requested.
     pub(super) cancelled: bool,
-    /// It exceeded its deadline.
+    /// The run exceeded its deadline.
     pub(super) timed_out: bool,
-    /// It was triggered by a change of the previous run.
+    /// The run was triggered by an echo: an event that the previous run caused.
     pub(super) from_echo: bool,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Timestamp;
 use crate::spec::{Meta, Retry};
 
-/// The shortest delay if none is set or if retries are unlimited.
+/// The shortest delay if `delay` is not set or if retries are unlimited.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 
 /// The longest delay that doubling leads to.

@@ -53,7 +53,7 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The event was not only an echo, so it costs a token after all.
+            // The event was not just an echo of the previous run, so it costs a token after all.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -102,7 +102,7 @@ impl Engine {
         slot.equal_failures = if same { slot.equal_failures.saturating_add(1) } else { 1 };
         slot.last = Some(Err(why));
         if ended.predecessor_changed {
-            // A predecessor was repaired during this run, perhaps too late for the run to see it.
+            // Run again: a predecessor was repaired during this run, perhaps too late to help.
             slot.add_reason();
         }
         if slot.awaits_token {
@@ -170,7 +170,7 @@ impl Engine {
         }
     }
 
-    /// Returns the values that a vertex receives, as far as they have been sent.
+    /// Returns the values that have been sent to a vertex so far.
     pub(super) fn received(&self, at: usize) -> Fields {
         let value = |from, key: &String| self.slots[self.position(from)?].sent.get(key).cloned();
         let receives = self.slots[at].vertex.receives.iter();

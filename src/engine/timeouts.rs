@@ -33,7 +33,7 @@ impl Engine {
             slot.trigger_recorded_event(now);
         }
         if slot.retries.next.take_if(|at| come(*at)).is_some() {
-            // A retry is no new reason to run, so it does not reset the count.
+            // A retry is not a new reason to run, so it does not reset the count.
             let used = slot.retries.used;
             slot.add_reason();
             slot.retries.used = used;

@@ -45,7 +45,7 @@ impl Timers {
         self.removed_runs.remove(&(due, resource.clone()));
     }
 
-    /// Notes that a requested time has come. If it was an outdated one, [`Timers::next_wake_up`]
+    /// Records that a wake-up has arrived. If the wake-up was outdated, [`Timers::next_wake_up`]
     /// requests the right time again.
     pub(super) fn woken(&mut self) {
         self.requested = None;

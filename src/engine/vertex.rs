@@ -15,7 +15,8 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 use crate::spec::{Fields, Meta, Retry};
 
-/// After so many equal failures in a row, another one is expected and does not delay convergence.
+/// After this many equal failures in a row, further failures are expected and do not delay
+/// convergence.
 pub(super) const EXPECTED_AFTER: u8 = 3;
 
 /// The state of a watch.
@@ -52,13 +53,13 @@ pub(super) struct VertexState {
     pub(super) phase: Phase,
     /// Waits for a run of an earlier version of the same resource.
     pub(super) awaits_old_run: bool,
-    /// Number of reasons to run so far. With a flag, a reason that comes during a run would be
-    /// lost.
+    /// Number of reasons to run so far. This is a counter, because a flag would lose a reason that
+    /// arrives during a run.
     pub(super) reasons: u64,
     /// The value of `reasons` when the last finished run started.
     pub(super) covered_reasons: u64,
-    /// Refreshes that no successful run has handled, by the resource that changed. The value is
-    /// that of `reasons` when the refresh came.
+    /// Refreshes that no successful run has handled, by the resource that changed. Each entry holds
+    /// the value of `reasons` when the refresh arrived.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// A change that the successors have not been notified of.
     pub(super) pending_change: bool,
@@ -66,9 +67,10 @@ pub(super) struct VertexState {
     pub(super) bucket: Option<Box<TokenBucket>>,
     /// An event is waiting for a token. Never set while there is another reason to run.
     pub(super) awaits_token: bool,
-    /// The next event is probably caused by the last run itself, and needs no token.
+    /// The next event is probably an echo, which means that the last run caused it. An echo needs
+    /// no token.
     pub(super) expects_echo: bool,
-    /// The next run was triggered by such an event.
+    /// The next run was triggered by an echo.
     pub(super) next_from_echo: bool,
     /// The next poll, if the resource is polled.
     pub(super) poll: Option<Timestamp>,
@@ -83,8 +85,8 @@ pub(super) struct VertexState {
     pub(super) counted_as_check: bool,
     /// This vertex is included in the engine's count of limited retries.
     pub(super) counted_as_retry: bool,
-    /// The vertex failed, was blocked or is new since its last successful run. The next successful
-    /// run triggers failed successors again.
+    /// The vertex is new, or has failed or been blocked since its last successful run. The next
+    /// successful run triggers failed successors again.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of equal failures in a row.
@@ -200,8 +202,8 @@ impl VertexState {
         }
     }
 
-    /// Adds an event as a reason to run. With `poll`, the retry count is kept, since a poll is no
-    /// news.
+    /// Adds an event as a reason to run. With `poll`, the retry count is kept, since a poll does
+    /// not mean that anything has changed.
     fn add_event(&mut self) {
         let used = self.retries.used;
         self.add_reason();

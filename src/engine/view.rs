@@ -32,11 +32,11 @@ const STATES: [State; 6] =
 /// The effect of a vertex on its successors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SuccessorGate {
-    /// They can run.
+    /// The successors can run.
     Open,
-    /// They have to wait.
+    /// The successors have to wait.
     Waiting,
-    /// They are blocked.
+    /// The successors are blocked.
     Blocked,
 }
 

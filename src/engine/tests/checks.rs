@@ -109,8 +109,8 @@ impl Model {
         edges.filter(move |(_, to)| to == id).map(|(from, _)| from)
     }
 
-    /// The states of all vertices. They are computed in the order of names, which is an order of
-    /// the edges in these graphs.
+    /// The states of all vertices. They are computed in the order of names, which is a topological
+    /// order in these graphs.
     pub(super) fn states(&self) -> States<'_> {
         let mut states = BTreeMap::new();
         for (id, life) in &self.vertices {

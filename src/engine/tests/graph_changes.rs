@@ -103,7 +103,7 @@ fn changed_edges_apply_immediately() {
     assert_eq!(world.commands(), "run:b", "nobody blocks it any more");
     world.unchanged("b");
     world.graph("a b a>b");
-    assert_eq!(world.commands(), "", "b was right and stays so");
+    assert_eq!(world.commands(), "", "b stays in its desired state");
     world.touch("b");
     assert_eq!(world.states(), "a:failed b:blocked");
 }
@@ -149,7 +149,7 @@ fn change_of_a_replaced_vertex_is_still_reported() {
 fn pending_refresh_is_dropped_with_its_edge() {
     let cases = [
         ("a b c a>>b", "refresh:b", "the edge is kept"),
-        ("a=2 b c a>>b", "refresh:b", "who changed has been replaced"),
+        ("a=2 b c a>>b", "refresh:b", "the sender was replaced"),
         ("a b c a>b", "run:b", "the edge no longer notifies"),
         ("a b c", "run:b", "the edge is gone"),
     ];

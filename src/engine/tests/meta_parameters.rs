@@ -67,7 +67,7 @@ fn event_reruns_failed_vertex_and_resets_retry_count() {
     assert_eq!(attempt(&world), None);
     world.commands();
     world.touch("a");
-    assert_eq!(world.commands(), "run:a", "nor is it ever dead");
+    assert_eq!(world.commands(), "run:a", "an event still triggers a run");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn only_limited_retries_delay_convergence() {
     world.fails("a");
     world.pass(1_000);
     assert!(world.engine.is_converged());
-    assert_eq!(world.engine.summary().failed.len(), 1, "which is what the exit code says");
+    assert_eq!(world.engine.summary().failed.len(), 1, "the failure counts for the exit code");
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn events_beyond_the_burst_wait_for_a_token() {
     assert_eq!(world.commands(), "run:a", "one token for all three");
     world.unchanged("a");
     world.pass(60_000);
-    assert_eq!(world.commands(), "", "and none is owed");
+    assert_eq!(world.commands(), "", "no event is left waiting");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn polled_vertex_runs_immediately_and_at_each_interval() {
     assert_eq!(world.commands(), "run:a");
     world.unchanged("a");
     world.pass(60_000);
-    assert_eq!(world.commands(), "run:a", "what was missed is not made up for");
+    assert_eq!(world.commands(), "run:a", "missed polls are skipped");
     world.unchanged("a");
     world.pass(5_000);
     assert_eq!(world.commands(), "run:a");
@@ -251,10 +251,10 @@ fn polls_delay_convergence_only_if_they_change_something() {
     world.unchanged("b");
     world.pass(500);
     assert_eq!(world.commands(), "watch:a watch:b run:a run:b run:a");
-    assert!(world.engine.is_quiescent(), "it only looks");
+    assert!(world.engine.is_quiescent(), "a routine check is not work");
     world.unchanged("a");
     world.pass(500);
-    assert!(world.engine.is_converged(), "after a second, though it looks twice in it");
+    assert!(world.engine.is_converged(), "two polls do not delay convergence");
     world.changed("a");
     assert!(!world.engine.is_converged(), "it found something to do");
     world.pass(500);
@@ -262,14 +262,14 @@ fn polls_delay_convergence_only_if_they_change_something() {
     world.pass(500);
     assert!(world.engine.is_converged());
     world.touch("a");
-    assert!(!world.engine.is_quiescent(), "what happens during a look is work");
+    assert!(!world.engine.is_quiescent(), "an event during a routine check is work");
     world.unchanged("a");
     world.unchanged("a");
     world.pass(1_000);
     assert!(world.engine.is_converged());
     world.fails("a");
     world.pass(500);
-    assert!(!world.engine.is_quiescent() || world.runs.is_empty(), "who failed does not only look");
+    assert!(!world.engine.is_quiescent() || world.runs.is_empty(), "a run after a failure is work");
 }
 
 #[test]
@@ -285,10 +285,10 @@ fn repeated_equal_failures_do_not_delay_convergence() {
     world.unchanged("a");
     assert!(!world.engine.is_converged() || world.engine.is_quiescent());
     world.touch("a");
-    assert!(!world.engine.is_quiescent(), "it works again: what happens to it is work");
+    assert!(!world.engine.is_quiescent(), "after a recovery, events count as work");
 }
 
-/// Two polled vertices once failed in turn, so that the engine never converged.
+/// Regression test: two polled vertices that failed alternately kept the engine from converging.
 #[test]
 fn polls_do_not_reset_retry_count() {
     let mut world = TestEngine::new();
@@ -299,7 +299,7 @@ fn polls_do_not_reset_retry_count() {
     assert_eq!(attempt(&world), None);
     world.pass(900);
     world.fails("a");
-    assert_eq!(attempt(&world), None, "it is looked at again, but that is all");
+    assert_eq!(attempt(&world), None, "a poll schedules no further retry");
     assert!(world.engine.is_quiescent());
 }
 
@@ -315,7 +315,7 @@ fn lock_limits_runs_and_serves_them_in_order() {
     world.unchanged("b");
     assert_eq!(world.commands(), "run:d");
     world.fails("c");
-    assert_eq!(world.commands(), "run:a", "a failure lets go of it too");
+    assert_eq!(world.commands(), "run:a", "a failed run also releases the lock");
 }
 
 #[test]
@@ -407,7 +407,7 @@ fn changed_value_triggers_its_receiver() {
     world.unchanged("b");
     world.touch("a");
     world.sends("a", 1);
-    assert_eq!(world.commands(), "run:a", "the same value is no news");
+    assert_eq!(world.commands(), "run:a", "an unchanged value triggers no run");
     world.touch("a");
     world.sends("a", 2);
     assert_eq!(world.commands(), "run:a run:b(2)");

@@ -110,7 +110,7 @@ pub(super) struct ModelVertex {
     used: u32,
     pub(super) retry_at: Option<Timestamp>,
     pub(super) sent: Fields,
-    /// When it began to wait for its locks.
+    /// When the vertex began to wait for its locks.
     pub(super) waiting: Option<u64>,
 }
 
@@ -211,12 +211,12 @@ impl ModelVertex {
         }
     }
 
-    /// Whether it failed three times in the same way and has no new reason to run.
+    /// Whether the vertex failed three times in the same way and has no new reason to run.
     fn keeps_failing(&self) -> bool {
         self.equal_failures >= 3 && !self.is_dirty() && self.awaits_token.is_none()
     }
 
-    /// Whether it runs, or will run, only for a routine check.
+    /// Whether the vertex runs, or will run, only for a routine check.
     pub(super) fn is_routine_check(&self) -> bool {
         self.routine_check
     }
@@ -330,7 +330,7 @@ impl Model {
                     life.routine_check = failure_expected;
                 }
             }
-            Event::Written(_) => unreachable!("a look is tested by those that poll"),
+            Event::Written(_) => unreachable!("polled vertices cover routine checks"),
             Event::Finished { vertex, run, result, sent } => {
                 self.finished(vertex, *run, result.clone(), sent);
             }

@@ -276,7 +276,7 @@ impl Schedule {
         vertices.get(pick % vertices.len().max(1)).map(|(vertex, _)| vertex.clone())
     }
 
-    /// Activates the watch of a vertex that has none, and sometimes replaces an active one.
+    /// Activates a pending watch. Sometimes replaces an active watch instead.
     fn arm(&mut self, pick: usize) -> Result<(), String> {
         let vertices = self.model.vertices();
         let unarmed: Vec<_> = vertices.iter().filter(|(_, armed)| !armed).collect();
@@ -355,7 +355,7 @@ impl Schedule {
                 self.send(Event::Due)?;
             }
         }
-        Err("it never comes to rest".into())
+        Err("the engine never converges".into())
     }
 
     /// Ends the schedule: the engine must converge with failures and without, and then stop exactly
@@ -371,7 +371,7 @@ impl Schedule {
             }
             self.settle(End::Unchanged)?;
             self.model.check_events()?;
-            ensure!(self.model.engine.summary().is_clean(), "all went well, and somebody failed");
+            ensure!(self.model.engine.summary().is_clean(), "a failure remains after good runs");
         }
         self.send(Event::Stop)?;
         for _ in 0..self.model.open_runs.len() {
@@ -391,8 +391,8 @@ fn play(ops: &[Op]) -> Result<(), String> {
     trial.finish_schedule().map_err(|error| format!("at the end: {error}"))
 }
 
-/// The schedule of a seed. One in four is stopped halfway, and half of these also cancel their
-/// runs.
+/// The schedule of a seed. One schedule in four stops halfway, and half of the stops also cancel
+/// the runs.
 fn schedule(seed: u64) -> Vec<Op> {
     let mut dice = Dice(seed);
     let mut ops = vec![Op::Graph(dice.roll())];
@@ -430,8 +430,8 @@ fn schedules() -> std::ops::Range<u64> {
     }
 }
 
-/// Only the model can check this: the vertices wait for locks, timeouts, tokens, retries and values
-/// in random combinations.
+/// The vertices wait for locks, timeouts, tokens, retries and values in random combinations, which
+/// only the model can check.
 #[test]
 fn random_schedules_match_the_model() {
     for seed in schedules() {

@@ -164,7 +164,7 @@ fn change_of_one_predecessor_refreshes_the_successor() {
     let mut world = TestEngine::settled("u1 u2 v u1>>v u2>>v");
     world.touch("u1");
     world.changed("u1");
-    assert_eq!(world.commands(), "run:u1 refresh:v", "u2 says nothing and is not asked");
+    assert_eq!(world.commands(), "run:u1 refresh:v", "u2 does not run");
     world.unchanged("v");
     world.touch("u1");
     world.unchanged("u1");
@@ -223,7 +223,7 @@ fn timer_event_refreshes_successors_along_any_edge() {
     let mut world = TestEngine::new();
     world.graph("tick* exec tick>exec");
     world.unchanged("tick");
-    assert_eq!(world.commands(), "watch:exec watch:tick run:tick run:exec", "the first is no tick");
+    assert_eq!(world.commands(), "watch:exec watch:tick run:tick run:exec", "no tick has come yet");
     world.unchanged("exec");
     for _ in 0..3 {
         world.touch("tick");
@@ -297,7 +297,7 @@ fn pause_delays_runs_until_resume() {
     assert_eq!(world.commands(), "");
 }
 
-/// A vertex that had failed for good once made a second pause crash.
+/// Regression test: a second pause crashed if a vertex had failed permanently.
 #[test]
 fn repeated_pauses_work_with_failed_vertices() {
     let mut world = TestEngine::new();

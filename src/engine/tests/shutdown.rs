@@ -33,7 +33,7 @@ fn convergence_waits_for_a_complete_graph() {
     assert!(!world.engine.is_converged(), "the exports of other hosts are missing");
     world.send(Event::Complete(true));
     world.pass(999);
-    assert!(!world.engine.is_converged(), "the hold has just begun");
+    assert!(!world.engine.is_converged(), "the idle period has just begun");
     world.pass(1);
     assert!(world.engine.is_converged());
     world.send(Event::Complete(false));
