@@ -8,6 +8,7 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ const VERSION: u32 = 1;
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     folder: PathBuf,
+    /// Allows one write at a time. The thread of a cancelled deploy may still be writing.
+    writing: Arc<Mutex<()>>,
 }
 
 /// A deploy on the disk.
@@ -50,7 +53,7 @@ struct Running {
 
 impl Storage {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Storage { folder: state_dir.join(FOLDER) }
+        Storage { folder: state_dir.join(FOLDER), writing: Arc::default() }
     }
 
     /// The deploy that the last run of the agent applied.
@@ -101,6 +104,7 @@ impl Storage {
     /// Writes the data of a deploy. Only [`Storage::record`] waits for the disk, so that this does
     /// not delay the deploy.
     pub(super) fn save(&self, id: u64, directory: &Directory) -> io::Result<()> {
+        let _writing = self.lock();
         self.create(&self.folder)?;
         state_file::write(&self.data_file(id), directory.data(), Survives::Restart)
     }
@@ -116,17 +120,30 @@ impl Storage {
 
     /// Writes an input, and returns its path. An input that exists already is only checked.
     pub(super) fn place(&self, input: &Input<'_>) -> io::Result<PathBuf> {
-        let files = self.folder.join(FILES);
-        let (home, draft) = (files.join(&input.address), files.join(format!(".{}", input.address)));
-        if is_whole(&home.join(input.name), input) {
-            return Ok(home.join(input.name));
+        let _writing = self.lock();
+        let home = self.folder.join(FILES).join(&input.address);
+        let path = home.join(input.name);
+        if home.exists() {
+            // This also finds the remains of an interrupted write.
+            if is_whole(&path, input) {
+                return Ok(path);
+            }
+            // Resources may be reading this input, so they must not see a partial repair.
+            let draft = home.with_extension("new");
+            remove(&draft)?;
+            self.create(&draft)?;
+            write(&draft.join(input.name), input)?;
+            remove(&home)?;
+            fs::rename(&draft, &home)?;
+        } else {
+            self.create(&home)?;
+            write(&path, input)?;
         }
-        self.create(&files)?;
-        remove(&draft)?;
-        remove(&home)?;
-        write(&draft.join(input.name), input)?;
-        fs::rename(&draft, &home)?;
-        Ok(home.join(input.name))
+        Ok(path)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the deploy that the agent runs now. With `clean`, only the files of this deploy and
@@ -153,6 +170,7 @@ impl Storage {
     }
 
     fn clean(&self, kept: &Running) -> io::Result<()> {
+        let _writing = self.lock();
         let all = || kept.running.iter().chain(&kept.before);
         let data: Vec<PathBuf> = all().map(|one| self.data_file(one.deploy.id)).collect();
         for entry in fs::read_dir(&self.folder)? {
@@ -205,7 +223,7 @@ fn below_path(path: &Path, below: &str) -> PathBuf {
 fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
     for (below, bytes, executable) in &input.files {
         let path = below_path(path, below);
-        if let Some(folder) = path.parent() {
+        if let Some(folder) = path.parent().filter(|_| !below.is_empty()) {
             fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
         }
         let mode = if *executable { 0o755 } else { 0o644 };

@@ -81,6 +81,8 @@ struct PublisherState {
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
     /// The revision of the last convergence record.
     convergence_written: i64,
+    /// The deploy and the revision of the last record that reported the host as converged.
+    last_converged: (Option<u64>, i64),
     /// The number of lost connections when the convergence record was last confirmed in the store.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
@@ -322,8 +324,9 @@ impl Publisher {
                 let now = Instant::now();
                 let pending_since = *state.pending_since.get_or_insert(now);
                 state.busy_since = state.busy_since.or(Some(now)).filter(|_| !record.converged);
-                let has_switched = before.deploy_id() != record.deploy_id();
-                let has_exported = state.exports_written > state.convergence_written;
+                let (deploy, revision) = state.last_converged;
+                let has_switched = deploy != record.deploy_id();
+                let has_exported = state.exports_written > revision;
                 let due = match state.busy_since.filter(|_| before.converged) {
                     // Most deploys finish within the delay, and then one write is enough.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
@@ -354,6 +357,9 @@ impl Publisher {
         let committed = with_timeout(self.store.txn(txn)).await?;
         if committed.applied {
             state.convergence_written = committed.revision;
+            if record.converged {
+                state.last_converged = (record.deploy_id(), committed.revision);
+            }
             (state.last_convergence, state.pending_since) =
                 (Some((lease, record, Instant::now())), None);
         }

@@ -19,7 +19,7 @@ pub(super) fn of(agent: &Context) -> StoreAccess {
     });
     StoreAccess {
         host: agent.host.clone(),
-        urls: agent.endpoints.urls(),
+        urls: agent.endpoints.urls_active_first(),
         cluster: agent.endpoints.expected(),
         ours: agent.endpoints.are_run_by_agents(),
         alias,
@@ -42,5 +42,7 @@ pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
     if let Some((url, host)) = alias {
         credentials.set_alias(&url, &host);
     }
-    Arc::new(EtcdStore::new(Endpoints::with_access(urls, cluster, ours, credentials)))
+    let endpoints = Endpoints::with_access(urls, cluster, ours, credentials);
+    endpoints.prefer_first();
+    Arc::new(EtcdStore::new(endpoints))
 }

@@ -79,6 +79,8 @@ struct Inner {
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
+    /// The URL that the first call uses without a search.
+    preferred: Option<String>,
     /// When the search for a working member started, if it is still going on.
     searching_since: Option<Instant>,
     serial: u64,
@@ -123,6 +125,29 @@ impl Endpoints {
     /// The current URLs.
     pub fn urls(&self) -> Vec<String> {
         self.guard().urls.clone()
+    }
+
+    /// The current URLs, with the active one first.
+    pub(crate) fn urls_active_first(&self) -> Vec<String> {
+        let inner = self.guard();
+        let mut urls = inner.urls.clone();
+        urls.sort_by_key(|url| inner.active.as_ref().is_none_or(|active| *active.url != **url));
+        urls
+    }
+
+    /// Lets the first call use the first URL without a search, if the id of the cluster is known.
+    /// This saves a short command two round trips. If that call fails, the usual search follows.
+    pub(crate) fn prefer_first(&self) {
+        let mut inner = self.guard();
+        inner.preferred = inner.urls.first().cloned();
+    }
+
+    async fn connect_preferred(&self) -> Option<Bound> {
+        let url = self.guard().preferred.take()?;
+        let (cluster, client) = (self.expected()?, self.connect(&url).await.ok()?);
+        let mut inner = self.guard();
+        let bound = Bound { url: url.into(), client, cluster, member: None, serial: inner.serial };
+        Some(inner.active.insert(bound).clone())
     }
 
     /// Whether agents run the etcd processes.
@@ -195,6 +220,9 @@ impl Endpoints {
             let _choosing = self.choosing.lock().await;
             if self.guard().active.is_some() {
                 continue;
+            }
+            if let Some(preferred) = self.connect_preferred().await {
+                return preferred;
             }
             let changed = self.changed.notified();
             if let Some(chosen) = self.choose().await {
