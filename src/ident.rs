@@ -137,9 +137,14 @@ const MAX_SHOWN: usize = 80;
 
 /// Prepares text from another host for a message: one line, limited length, no control characters.
 pub fn shown(text: &str) -> String {
+    shown_up_to(text, MAX_SHOWN)
+}
+
+/// Works like [`shown`], but keeps up to `limit` characters.
+pub(crate) fn shown_up_to(text: &str, limit: usize) -> String {
     let plain = |c: char| if c.is_control() { '\u{fffd}' } else { c };
-    let mut shown: String = text.chars().take(MAX_SHOWN).map(plain).collect();
-    if text.chars().nth(MAX_SHOWN).is_some() {
+    let mut shown: String = text.chars().take(limit).map(plain).collect();
+    if text.chars().nth(limit).is_some() {
         shown.push('…');
     }
     shown

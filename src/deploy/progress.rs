@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::choice::Deploys;
-use crate::exchange::convergence::{ConvergenceRecord, RejectedDeploy};
-use crate::ident::{HostName, counted, shown};
+use crate::exchange::convergence::{ConvergenceRecord, RejectedDeploy, WHY_MAX};
+use crate::ident::{HostName, counted, shown, shown_up_to};
 
 /// What the store knows about a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -150,7 +150,7 @@ impl HostState {
                     Some(id) => format!("keeps deploy {id}"),
                     None => "manages nothing".to_owned(),
                 };
-                format!("rejected, {keeps}: {}", shown(why))
+                format!("rejected, {keeps}: {}", shown_up_to(why, WHY_MAX))
             }
             HostState::Kept(id) => format!(
                 "keeps deploy {id}, which the store has lost; deploy again, or accept the store \

@@ -61,7 +61,7 @@ pub struct RejectedDeploy {
 /// How many failed resources a host names.
 pub const FAILED_MAX: usize = 10;
 /// The longest reason in a record, in characters.
-const WHY_MAX: usize = 300;
+pub(crate) const WHY_MAX: usize = 300;
 
 fn is_zero(count: &usize) -> bool {
     *count == 0

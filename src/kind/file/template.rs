@@ -52,6 +52,10 @@ mod tests {
         assert!(unknown.contains("not known yet"), "{unknown}");
         let undefined = filled("{{ me.labels.role }}", Some(&[])).unwrap_err();
         assert!(undefined.contains("me.labels.role is undefined"), "{undefined}");
+        for text in ["a\nb\n{{ me. }}\n", "a\nb\n{{ me.host }\n"] {
+            let invalid = filled(text, None).unwrap_err();
+            assert!(invalid.ends_with("(template line 3)"), "{invalid}");
+        }
         let long = filled(&"x".repeat(TEXT_BYTES_MAX + 1), None).unwrap_err();
         assert!(long.contains("64 KiB"), "{long}");
     }

@@ -158,8 +158,12 @@ fn measure(source: &str, alone: bool) -> Result<(), String> {
 
 fn wrong(error: &Error) -> String {
     let detail = error.detail().map_or_else(|| error.kind().to_string(), short);
+    // Most templates have a single line, so the first line is not named.
+    let line = error.line().filter(|line| *line > 1).map(|line| format!(" (template line {line})"));
     match error.kind() {
-        ErrorKind::SyntaxError => format!("not a valid template: {detail}"),
+        ErrorKind::SyntaxError => {
+            format!("not a valid template: {detail}{}", line.unwrap_or_default())
+        }
         _ => detail,
     }
 }
