@@ -1,10 +1,11 @@
-//! Decodes arbitrary bytes as a record, a body, a publisher, a presence and a policy. Invalid bytes
-//! must be rejected with a reason. A decoded value must survive a round trip. The target corrects
-//! the digest, because a wrong digest would end every run at once.
+//! Decodes arbitrary bytes as a record, a body, a publisher, a presence, a policy and a deploy.
+//! Invalid bytes must be rejected with a reason. A decoded value must survive a round trip. The
+//! target corrects the digest, because a wrong digest would end every run at once.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use quorate::deploy::{DeployRecord, Directory};
 use quorate::exchange::records::host::{Presence, Publisher};
 use quorate::exchange::records::record::{
     About, Body, Decoded, Record, content_of, decode, decode_any, digest_of, encode, encode_apart,
@@ -19,6 +20,15 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = sealing::decode(bytes)
         .map(|key| assert_eq!(sealing::decode(&sealing::encode(&key)), Some(key)));
     read(bytes);
+    if let Some(record) = DeployRecord::decode(bytes) {
+        assert_eq!(DeployRecord::decode(&record.encode()), Some(record));
+    }
+    if let Ok(directory) = Directory::decode(bytes.to_vec()) {
+        for path in directory.paths() {
+            assert!(path.split('/').all(|part| !["", ".."].contains(&part)), "{path}");
+            assert!(directory.input(path).is_some(), "{path}");
+        }
+    }
     if let Some(mended) = mended(bytes) {
         read(&mended);
     }
