@@ -13,7 +13,7 @@ use crate::store::{Change, Entry};
 
 /// How many deploys are kept.
 const KEPT: usize = 50;
-/// How many bytes of data all kept deploys have at most.
+/// The size limit for all kept deploys together.
 const KEPT_BYTES: u64 = 256 << 20;
 
 /// The deploys in the store, by number.
@@ -50,7 +50,7 @@ pub enum Submission {
 /// Why a directory is not deployed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refused {
-    /// Another deploy is in force than the expected one.
+    /// The newest deploy differs from the number in `--after`.
     #[error(
         "{}, not deploy {after}; run `quorate deploy plan` to compare with it",
         match newest {
@@ -84,7 +84,7 @@ pub enum Refused {
 /// Why nothing is rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RollbackRefused {
-    /// No deploy is in force.
+    /// No deploy is active.
     #[error("there is no deploy to roll back")]
     Nothing,
     /// This deploy does not exist any more.
@@ -99,14 +99,14 @@ pub enum RollbackRefused {
 }
 
 impl Deploys {
-    /// Reads all records. Others are skipped.
+    /// Reads the records of deploys, and skips all other entries.
     pub fn new(entries: &[Entry]) -> Self {
         let mut deploys = Deploys::default();
         entries.iter().for_each(|entry| deploys.put(entry));
         deploys
     }
 
-    /// Takes a change in the store.
+    /// Applies a change from the store.
     pub fn change(&mut self, change: &Change) {
         match change {
             Change::Put(entry) => self.put(entry),
@@ -131,7 +131,7 @@ impl Deploys {
         }
     }
 
-    /// The same deploys with these records.
+    /// Returns a copy in which these records are added or replaced.
     #[must_use]
     pub fn with(&self, records: impl IntoIterator<Item = (u64, DeployRecord)>) -> Self {
         let mut deploys = self.clone();
@@ -154,7 +154,7 @@ impl Deploys {
         self.known.contains_key(&id) || self.unknown.contains(&id)
     }
 
-    /// The newest deploy that was not rolled back, for whichever hosts.
+    /// The newest deploy that was not rolled back. It may be meant for only some hosts.
     pub fn newest(&self) -> Option<(u64, &DeployRecord)> {
         self.iter().rfind(|(_, one)| one.rolled_back.is_none())
     }
@@ -164,8 +164,8 @@ impl Deploys {
         self.iter().rfind(|(_, one)| one.rolled_back.is_none() && one.is_for(host))
     }
 
-    /// What a host does that runs `running`. With `accepted`, an operator has accepted the store as
-    /// it is.
+    /// Decides which deploy a host runs next. With `accepted`, an operator has accepted the store
+    /// as it is.
     pub fn next_for(
         &self,
         host: &HostName,
@@ -250,11 +250,11 @@ impl Deploys {
         if later.is_empty() { Err(RollbackRefused::Newest(to)) } else { Ok(later) }
     }
 
-    /// The old deploys that nobody needs any more: neither the hosts in `hosts`, nor those that run
-    /// a deploy in `running`.
+    /// Returns the old deploys that can be removed. A deploy stays if it is in `running`, or if one
+    /// of `hosts` should run it.
     pub fn removable(&self, hosts: &[HostName], running: &BTreeSet<u64>) -> Vec<u64> {
         let wanted = hosts.iter().filter_map(|host| self.of_host(host)).map(|(id, _)| id);
-        // Hosts that join later run the newest one for all.
+        // Hosts that join later need the newest deploy that is meant for all hosts.
         let open = || self.iter().rev().filter(|(_, one)| one.rolled_back.is_none());
         let for_all = open().find(|(_, one)| one.on.is_none()).or_else(|| open().next());
         let for_all = for_all.map(|(id, _)| id);
@@ -287,7 +287,8 @@ mod tests {
         HostName::parse(name).unwrap()
     }
 
-    /// Deploys from 1 on: content, chosen hosts, and whether it was rolled back.
+    /// Creates deploys, numbered from 1. Each tuple has the content, the hosts, and a rollback
+    /// flag.
     fn deploys(all: &[(&str, &[&str], bool)]) -> Deploys {
         let one = |(at, (sha256, on, gone)): (usize, &(&str, &[&str], bool))| {
             let mut record = DeployRecord::new(sha256, 1 << 20, 1, "ann@h1", 7);

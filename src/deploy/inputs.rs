@@ -1,17 +1,16 @@
-//! Input files of a deploy on a host. Their place there follows from their content, so that a
-//! deploy that leaves a file unchanged also leaves its resources unchanged.
+//! Input files of a deploy on a host. The path of a file depends on its content. An unchanged file
+//! keeps its path, so its resources do not run again.
 
 use super::directory::{Directory, File, digest};
 
-/// The length of an address. It only has to rule out accidental matches: who may deploy, may do
-/// anything on the host.
+/// The length of an address. It only has to rule out accidental matches, because a deployer is root
+/// on the host anyway.
 const ADDRESS_DIGITS: usize = 32;
 
 /// A file or directory that a graph file of the deploy names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input<'a> {
-    /// A text that only equal content with this name has: the name of a directory that contains the
-    /// input and nothing else.
+    /// A hash of the input's name and content. It names the directory that holds this input.
     pub address: String,
     /// The name of the input in that directory.
     pub name: &'a str,

@@ -20,7 +20,7 @@ use crate::spec::Value;
 
 /// The time between the old and the new graph. It is longer than all waits of rules together.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
-/// How many waits of rules are awaited.
+/// The preview simulates at most this many delays of collect rules.
 const WAITS_MAX: usize = 100;
 
 /// The hosts that follow deploys, and what they share.
@@ -28,7 +28,7 @@ const WAITS_MAX: usize = 100;
 pub struct Scene {
     /// The labels of hosts and the policy.
     pub site: Arc<Site>,
-    /// The published exports. Those of hosts in `hosts` are replaced by computed ones.
+    /// The published exports. For the hosts in `hosts`, the preview computes the exports instead.
     pub exports: Exports,
     /// What each host runs before and after the change.
     pub hosts: BTreeMap<HostName, Programs>,
@@ -37,9 +37,9 @@ pub struct Scene {
 /// The programs of one host.
 #[derive(Clone, Debug, Default)]
 pub struct Programs {
-    /// The one that it runs now.
+    /// The current program.
     pub before: Arc<Program>,
-    /// The one that it should run.
+    /// The new program.
     pub after: Arc<Program>,
 }
 
@@ -57,7 +57,7 @@ pub struct ResourceChange {
 pub enum Difference {
     /// The host begins to manage it.
     Added,
-    /// These fields have other values, or it has other meta parameters if there are none.
+    /// The values of these fields differ. An empty list means that only meta parameters differ.
     Changed(Vec<(String, Option<Value>, Option<Value>)>),
     /// The host does not manage it any more. It stays as it is.
     Dropped,
@@ -105,7 +105,7 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // The host has proved its identity, if the store asks for that.
+            // With the highest revision, the export counts as authenticated.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

@@ -1,4 +1,4 @@
-//! How far each host is with the deploy that is meant for it.
+//! Describes the progress of each host with its deploy.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub struct KnownHost {
 }
 
 impl KnownHost {
-    /// Whether it follows deploys. A host that has not reported yet may do so.
+    /// Whether it follows deploys. Also true for a host that has not reported yet.
     pub fn follows(&self) -> bool {
         let deploy = self.record.as_ref().map(|record| record.deploy.as_ref());
         deploy.is_none_or(|deploy| deploy.is_some_and(|deploy| deploy.follows))
@@ -49,7 +49,7 @@ pub enum HostState {
     Failed {
         /// The number of resources that failed or are blocked.
         count: usize,
-        /// Some of them.
+        /// The names of the first failed resources.
         names: Vec<String>,
     },
     /// It cannot use its deploy.
@@ -109,7 +109,7 @@ impl HostState {
         matches!(self, HostState::Converged(_) | HostState::Failed { .. })
     }
 
-    /// A word for programs.
+    /// The name of the state in JSON.
     pub fn word(&self) -> &'static str {
         match self {
             HostState::Converged(_) => "converged",

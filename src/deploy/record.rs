@@ -118,7 +118,7 @@ pub fn prefix() -> String {
     format!("{PREFIX}deploy/")
 }
 
-/// The key of a record. Its digits make the order of keys that of the numbers.
+/// The key of a record. Leading zeros make the keys sort by number.
 pub fn key(id: u64) -> String {
     format!("{}{id:020}", prefix())
 }

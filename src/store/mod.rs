@@ -72,7 +72,7 @@ pub struct Batch {
 /// The results of a watch. Nothing follows after an error.
 pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 
-/// A condition of a transaction. There is none on values: etcd treats every comparison with a
+/// A condition of a transaction. Values cannot be compared: etcd treats every comparison with a
 /// missing key as false, whatever the operator (etcd-io/etcd#10566).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
@@ -181,8 +181,8 @@ pub trait Store: Send + Sync {
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError>;
     /// Ends the lease and deletes its keys, all in one revision.
     async fn revoke(&self, lease: LeaseId) -> Result<(), StoreError>;
-    /// Whether leases expire unless they are refreshed. They do not in the store of a standalone
-    /// agent, which nobody else reads.
+    /// Whether leases expire unless they are refreshed. In the store of a standalone agent, leases
+    /// never expire.
     fn leases_expire(&self) -> bool {
         true
     }

@@ -1,5 +1,4 @@
-//! What a deploy stores and changes: the first one, the next one, the same one again, two at once,
-//! a part of the hosts, and the way back.
+//! Tests first, repeated, simultaneous and partial deploys, and rollbacks.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +12,7 @@ fn deploy_reaches_three_hosts_within_two_seconds() {
     let cluster = Cluster::of_voters();
     cluster.manages(&["motd"]);
     cluster.write("files/motd", "welcome");
-    // It is no checkout, and must not matter.
+    // A damaged `.git` must not affect the deploy.
     cluster.write(".git/HEAD", "nothing");
     let start = Instant::now();
     let said = cluster.deploy(&[]).exits(0);
@@ -35,7 +34,7 @@ fn second_deploy_runs_only_resources_of_changed_files() {
     let since = |name| hosts.map(|host| cluster.since(host, name));
     let before = [since("motd"), since("issue")];
     cluster.write("files/motd", "two");
-    // Without git, too.
+    // The command also works if git is not installed.
     let mut command = cluster.command(&[cluster.directory().to_str().unwrap()]);
     let output = command.env("PATH", "").output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");

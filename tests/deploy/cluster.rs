@@ -52,7 +52,7 @@ impl Said {
 /// Some hosts with their agents. The first one is `h1`, and commands run there.
 pub(crate) struct Cluster {
     pub(crate) hosts: Vec<Host>,
-    /// They end before the folders of their hosts are removed.
+    /// The running agents, by host name.
     pub(crate) agents: BTreeMap<String, Agent>,
     folder: tempfile::TempDir,
 }
@@ -172,12 +172,12 @@ impl Cluster {
         fs::write(path, self.fill(text)).expect("a file");
     }
 
-    /// The text with the path of the folder with all outputs.
+    /// Replaces `OUT` with the path of [`Cluster::out`].
     pub(crate) fn fill(&self, text: &str) -> String {
         text.replace("OUT", self.out().to_str().expect("a path in UTF-8"))
     }
 
-    /// The folder in which each host has one for its managed files.
+    /// The folder of all managed files, with a subfolder for each host.
     fn out(&self) -> PathBuf {
         self.folder.path().join("out")
     }

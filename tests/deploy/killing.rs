@@ -89,7 +89,7 @@ fn killed_agent_runs_old_or_new_deploy_as_a_whole() {
         fs::write(cluster.host(step).folder().join("armed"), "").unwrap();
     }
     write(&cluster, "new");
-    // The hosts die, so it has nothing to wait for.
+    // The hosts die, so the command has nothing to wait for.
     cluster.deploy(&["--wait", "0"]).says("deploy 2  stored");
     for step in STEPS {
         let mut agent = cluster.agents.remove(step).unwrap();

@@ -55,7 +55,7 @@ impl Etcd {
         Etcd { child, folder: folder.to_owned(), port }
     }
 
-    /// Replaces its data by those in this folder, or by none.
+    /// Restarts etcd with a copy of the data in `before`, or without data.
     fn restart_with(&mut self, before: Option<&Path>) {
         self.end();
         let data = self.folder.join("data");

@@ -10,12 +10,12 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
     cluster.manages(&["motd"]);
     cluster.write("files/motd", "{{ me.nothing }}");
     for (text, places) in [
-        // What the text alone shows.
+        // Mistakes in the graph file itself.
         (
             "graph: two\nresources:\n  pkg:\n  - name: x\n  file:\n  - name: /a\n    contnet: x\n",
             vec![(3, 3), (7, 5)],
         ),
-        // What the other files show.
+        // Mistakes that concern the input files.
         (
             "graph: two\nresources:\n  file:\n  - name: /a\n    source: files/none\n  - name: \
              /b\n    template: files/motd\n  noop:\n  - {name: x, hosts: [h2]}\n  - {name: x, \
@@ -42,8 +42,8 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
     }
 }
 
-/// A cluster in which `h3` runs a file of its own and exports `a`, which `h2` collects by a rule
-/// that only its agent knows.
+/// Starts a cluster in which `h3` runs its own file and exports `a`. `h2` collects `a` with a local
+/// rule.
 fn collecting() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2", "h3"]);
     cluster.manages(&["motd"]);
@@ -85,13 +85,13 @@ fn rejecting_host_keeps_its_graph_which_follows_exports() {
     exports(&cluster, &["a", "b"]);
     cluster.gets("h2", "b", "b");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
-    // The next good one ends this.
+    // The next valid deploy clears the rejection.
     cluster.manages(&["motd"]);
     cluster.deploy(&[]).exits(0);
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
 }
 
-/// A command of another version could store it.
+/// Another version of the command could store a deploy that this agent cannot compile.
 #[test]
 fn host_rejects_stored_deploy_that_does_not_compile() {
     let cluster = collecting();
@@ -125,7 +125,7 @@ fn nothing_is_stored_if_all_hosts_run_their_own_files() {
     let err = said.exits(1).err;
     let line = err.split_once("quorate run ").expect("the line of this host").1.trim();
     assert!(line.ends_with(" empty") && line.contains("--hostname h1 "), "{err}");
-    // The line does what the message says.
+    // The suggested command line works.
     cluster.kill("h1");
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let agent = cluster.host("h1").start_with(&words);

@@ -24,7 +24,7 @@ fn listed(cluster: &Cluster) -> Vec<u64> {
 fn fifty_of_300_deploys_stay_and_can_be_restored() {
     let cluster = Cluster::new();
     let graph = cluster.managing(&["motd"]);
-    // The number of digits changes among them.
+    // These numbers have different lengths, which tests their order.
     let ids: Vec<u64> = (9_720..10_020).collect();
     for some in ids.chunks(30) {
         let of = |id: &u64| records(*id, &[("site.yaml", &graph), ("files/motd", &id.to_string())]);
@@ -46,7 +46,7 @@ fn fifty_of_300_deploys_stay_and_can_be_restored() {
     cluster.all_have("motd", "10019");
     cluster.ask(&["rollback", "9999"]).exits(0);
     cluster.all_have("motd", "9999");
-    // As if those that no host runs had 20 MiB each.
+    // Pretend that each unused deploy has 20 MiB.
     cluster.with_store(|store| async move {
         let found = store.range(&deploy::prefix()).await.expect("etcd answers").entries;
         let large = |value: &[u8]| {

@@ -22,6 +22,6 @@ edges:
   notify: true
   from: {kind: file, name: /tmp/auto/}
   to: {kind: file, name: /tmp/auto/notified}
-# Against the automatic edge, which gives way.
+# This edge overrides the automatic edge in the opposite direction.
 - from: {kind: file, name: /tmp/auto/first}
   to: {kind: file, name: /tmp/auto/}

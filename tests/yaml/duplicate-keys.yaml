@@ -11,6 +11,6 @@ resources:
   - name: /tmp/y
     stat: exists
 edges:
-# Both lists of files are looked at, so these ends exist.
+# Both lists of files are read, so the ends of this edge exist.
 - from: {kind: file, name: /tmp/x}
   to: {kind: file, name: /tmp/y}

@@ -7,7 +7,7 @@ resources:
   zzzzzzz:
   - name: c
 edges:
-# The kinds above were reported; an edge to what they would have made is not a second mistake.
+# The kinds above were reported; an edge to their resources is not a second mistake.
 - from: {kind: File, name: /tmp/a}
   to: {kind: exce, name: b}
 - from: {kind: fil, name: /tmp/a}

@@ -1,5 +1,5 @@
-//! The deploys that an agent without a graph file of its own follows: which one it runs, and why it
-//! rejects another one.
+//! Lets an agent without a graph file follow deploys. Tracks the running deploy and the last
+//! rejection.
 
 mod fetch;
 mod follower;
@@ -32,7 +32,7 @@ pub(super) struct Prepared {
     /// The addresses of its input files.
     pub(super) inputs: BTreeSet<String>,
     pub(super) loaded: Result<(ParsedFile, String), FileRefused>,
-    /// Whether it only takes the place of a newer one, which was rejected or cannot be read.
+    /// True if the agent runs this deploy because the newest deploy is rejected or unavailable.
     pub(super) is_substitute: bool,
 }
 

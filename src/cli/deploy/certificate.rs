@@ -11,7 +11,8 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;
 use crate::state_file::{Survives, write};
 
-/// The directory beside those of agents of this user. No host can have this name.
+/// The directory of the certificates, next to this user's state directories. Its name is not a
+/// valid host name.
 const FOLDER: &str = ".deployer";
 const AUTHORITY: &str = "authority.crt";
 const CERTIFICATE: &str = "deployer.crt";
@@ -45,8 +46,8 @@ fn plain(url: &str) -> &str {
     url.trim_end_matches('/')
 }
 
-/// Writes a certificate for later calls. The name of its directory follows from the CA. If the
-/// cluster had another CA before, the certificate of that one is removed.
+/// Writes a certificate for later calls. The CA's hash names its directory. A certificate from an
+/// earlier CA of the same cluster is removed.
 pub(super) fn save(seeds: &[String], deployer: &Deployer) -> Result<(), CommandError> {
     let digits = digest(deployer.authority.as_bytes());
     let folder = root().join(digits.get(..DIGITS).unwrap_or_default());

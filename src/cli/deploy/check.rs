@@ -19,14 +19,14 @@ use crate::kind::file::template;
 use crate::spec::Value;
 use crate::store::Store;
 
-/// Where the input files of a checked deploy seem to be. Hosts have another place for them.
+/// A placeholder for the directory of the input files. Each host uses its own state directory.
 const PLACE: &str = "/deployed";
 
 /// The graph file of some hosts.
 struct Part {
     name: String,
     text: Arc<str>,
-    /// Also if input files are missing, so that all mistakes are found at once.
+    /// The program is kept even if input files are missing, so that one check finds all mistakes.
     program: Option<Arc<Program>>,
     findings: Vec<Diagnostic>,
 }
@@ -64,7 +64,7 @@ impl Parts {
                     let (program, findings) = read::check_with(&text, &path_of);
                     (text, program, findings)
                 }
-                // The sentence has the line.
+                // The message already names the line.
                 Err(why) => (String::new(), None, vec![Diagnostic::error(Span::default(), why)]),
             };
             let (text, program) = (text.into(), program.map(Arc::new));
@@ -90,7 +90,7 @@ pub(super) struct Mistake {
 /// The result of a check.
 #[derive(Default)]
 pub(super) struct Checked {
-    /// The hosts that follow deploys and are concerned.
+    /// The hosts that the change is meant for.
     pub(super) hosts: Vec<HostName>,
     pub(super) mistakes: Vec<Mistake>,
     /// The mistakes as text for a terminal.
@@ -99,7 +99,7 @@ pub(super) struct Checked {
     inputs: BTreeMap<String, Vec<u8>>,
 }
 
-/// The deploys before and after a change, with the files of a new one.
+/// A change to check: a new deploy or a rollback.
 pub(super) struct Change<'a> {
     pub(super) after: &'a Deploys,
     /// The number and the files of the deploy that is not in the store yet.
@@ -203,7 +203,7 @@ fn compare(
     checked
 }
 
-/// The templates that have no result for this host.
+/// Returns a mistake for each template that cannot be filled in for this host.
 fn template_mistakes(
     part: &Part,
     host: &HostName,
@@ -226,7 +226,7 @@ fn template_mistakes(
     here.filter_map(mistake).collect()
 }
 
-/// Mistakes, each once with all of its hosts.
+/// A list without duplicates, in which each mistake names all affected hosts.
 #[derive(Default)]
 struct Mistakes {
     all: Vec<(Mistake, Diagnostic, Arc<str>)>,
@@ -257,7 +257,7 @@ impl Mistakes {
         }
     }
 
-    /// The mistakes, and their text for a terminal: those for the same hosts together.
+    /// Returns the mistakes and their text for a terminal, grouped by file and hosts.
     fn finish(self) -> (Vec<Mistake>, String) {
         let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         let mut report = String::new();
@@ -326,7 +326,7 @@ impl Checked {
     }
 }
 
-/// How many lines only one of two texts has; a changed line counts once.
+/// Counts the lines in which two texts differ. A changed line counts once.
 fn differing_lines(old: &str, new: &str) -> usize {
     let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
     old.lines().for_each(|line| *counts.entry(line).or_default() -= 1);

@@ -1,5 +1,5 @@
-//! Connects a command to the store of the cluster: like the agent of this host, or from another
-//! machine with certificates of its own.
+//! Connects a command to the store of the cluster. On a host, the command uses the agent's
+//! credentials. On other machines, it needs its own certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ pub(super) struct Connection {
     #[command(flatten)]
     which: Which,
     /// Client URLs of the cluster, for a machine without an agent
-    // The environment may select an agent for other commands, so this is no conflict.
+    // This flag may be combined with the selection of an agent, which can come from the
+    // environment.
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer`, for the first call
@@ -46,7 +47,7 @@ pub(super) struct Connected {
     pub(super) store: Arc<dyn Store>,
     /// The user and the machine, for records.
     pub(super) by: String,
-    /// The state directory of the agent on this host, if that was asked.
+    /// The state directory of the local agent. `None` with `--seeds`.
     pub(super) state_dir: Option<PathBuf>,
 }
 
@@ -71,7 +72,7 @@ impl Connection {
         Ok(Connected { store: connect(access), by, state_dir })
     }
 
-    /// The access from a machine without an agent.
+    /// Returns the URLs and credentials for a machine without an agent.
     async fn outside(&self) -> Result<StoreAccess, CommandError> {
         let host = nix::unistd::gethostname().ok();
         let host = host.and_then(|name| name.into_string().ok()).unwrap_or_default();
@@ -98,8 +99,7 @@ impl Connection {
         Ok(StoreAccess { authority, certificate: own, ..access })
     }
 
-    /// The certificate for the cluster: a new one in exchange for a token, or that of an earlier
-    /// call.
+    /// Exchanges the token for a new certificate. Without a token, returns the saved certificate.
     async fn certificate(&self, host: &str) -> Result<Deployer, CommandError> {
         let (seeds, port) = (&self.seeds, self.join_port);
         let name = name(host);

@@ -78,7 +78,7 @@ pub(super) struct Args {
     connection: Connection,
 }
 
-/// What to deploy where.
+/// The options of a new deploy.
 #[derive(clap::Args)]
 struct Submit {
     /// Only deploy to these hosts: names and patterns such as web*
@@ -298,7 +298,7 @@ fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandEr
     Ok(Some(on.to_vec()))
 }
 
-/// The deploys as they are after this directory was stored, and its number.
+/// Returns the number and the record of a new deploy, and the list of deploys that includes it.
 fn with_new(
     known: &Known,
     directory: &Directory,
@@ -332,7 +332,7 @@ fn some_host_follows(known: &Known, connected: &Connected) -> Result<(), Command
     )))
 }
 
-/// Fails with all mistakes, or if the directory is for no host.
+/// Prints all mistakes and fails if there are any. Also fails if no host has a graph file.
 fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), CommandError> {
     if !checked.mistakes.is_empty() {
         let count = counted(checked.mistakes.len(), "error");

@@ -41,7 +41,7 @@ pub(super) fn progress(bytes: usize, all: usize) {
     }
 }
 
-/// The states of hosts, with equal ones on one line.
+/// Formats the states of hosts. Hosts in the same state share a line.
 pub(super) fn states(states: &BTreeMap<HostName, HostState>, newest: Option<u64>) -> String {
     let text = |state: &HostState| match state {
         HostState::Converged(None) if newest.is_none() => "waiting for a deploy".to_owned(),
@@ -106,7 +106,7 @@ pub(super) fn list(deploys: &Deploys, json: bool) -> String {
     }
 }
 
-/// The changes on each host, with hosts that change in the same way together.
+/// Lists the changes, and groups hosts that have the same changes.
 fn changes(
     checked: &Checked,
     only: impl Fn(&Difference) -> bool,

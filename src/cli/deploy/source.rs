@@ -31,7 +31,7 @@ pub(super) fn read(path: &Path) -> Result<Directory, CommandError> {
         return Directory::new(vec![file]).map_err(|why| CommandError::failed(why.to_string()));
     }
     let found = walk(path)?;
-    // The sizes decide before the files are read.
+    // Check the sizes first, so that a directory above the limit is never read.
     check_limits(found.iter().map(|file| (file.path.as_str(), file.size)))
         .map_err(|why| CommandError::failed(why.to_string()))?;
     let files = found.into_iter().map(|Found { path: below, executable, .. }| {
@@ -47,8 +47,8 @@ fn unreadable(path: &Path, why: &std::io::Error) -> CommandError {
     CommandError::failed(format!("cannot read {}: {why}", shown(&path.display().to_string())))
 }
 
-/// Lists the files below a directory. Anything but files and directories is an error, because hosts
-/// would get something else than the user sees.
+/// Lists the files below a directory. Links and special files are errors, because a deploy cannot
+/// store them.
 fn walk(root: &Path) -> Result<Vec<Found>, CommandError> {
     let (mut files, mut open) = (Vec::new(), vec![String::new()]);
     while let Some(folder) = open.pop() {
@@ -73,7 +73,8 @@ fn walk(root: &Path) -> Result<Vec<Found>, CommandError> {
                 let executable = about.permissions().mode() & 0o100 != 0;
                 files.push(Found { path, size: about.len(), executable });
             } else {
-                let what = if about.is_symlink() { "a symbolic link" } else { "no regular file" };
+                let what =
+                    if about.is_symlink() { "a symbolic link" } else { "not a regular file" };
                 return Err(CommandError::failed(format!(
                     "cannot deploy {}: it is {what}; replace it by a file, or remove it",
                     shown(&path)

@@ -1,9 +1,8 @@
-//! Random directories: the graphs that a preview predicts are those that simulated hosts reach step
-//! by step, from the records that they write for each other.
+//! Compares previews of random directories with the graphs that simulated hosts reach.
 //!
 //! The hosts get the new directory at different moments. They publish, read and compile in a random
 //! order until nothing changes. `QUORATE_CASES=N` tries N directories, and `QUORATE_CASE=N` repeats
-//! the one that a failure names.
+//! a failed case.
 
 use std::fmt::Write as _;
 
@@ -51,7 +50,7 @@ impl Dice {
     }
 }
 
-/// A directory with `site.yaml`, files of some hosts, and what these name.
+/// A directory with `site.yaml`, graph files for some hosts, and their input files.
 fn directory(dice: &mut Dice) -> Directory {
     let mut files: Vec<(String, String)> =
         ["files/a", "files/b"].map(|path| (path.to_owned(), dice.below(3).to_string())).into();
@@ -71,8 +70,8 @@ fn directory(dice: &mut Dice) -> Directory {
     Directory::new(files.into_iter().map(file).collect()).unwrap()
 }
 
-/// A graph file. No two exports and no two rules make the same resource in different ways: such a
-/// conflict leaves what was there before.
+/// A graph file. It has no conflicting exports or rules, because the result of a conflict depends
+/// on the earlier state.
 fn graph_file(dice: &mut Dice, name: &str) -> String {
     let (mut files, mut rules) = (String::new(), String::new());
     for n in 0..dice.below(5) {
@@ -194,7 +193,7 @@ impl SimulatedHost {
         }
     }
 
-    /// Makes the graph for the exports that it knows, and removes what has to go.
+    /// Makes the graph for the exports that it knows, and removes withdrawn resources.
     fn compile(&mut self, site: &Arc<Site>) {
         let (exports, overrides) = (self.roster.exports(), Overrides::default());
         // A removal, and the end of a wait, need another step.

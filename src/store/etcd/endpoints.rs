@@ -106,7 +106,7 @@ impl Endpoints {
         Endpoints::with_access(urls, expected, ours, Arc::default())
     }
 
-    /// Does the same with credentials.
+    /// Creates endpoints with credentials.
     pub fn with_access(
         urls: Vec<String>,
         expected: Option<u64>,
@@ -348,13 +348,13 @@ pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
     }
 }
 
-/// Returns the header of a read that every host is allowed to make and that only a voter with a
-/// leader answers.
+/// Reads the cluster's key and returns the response header. Every host may read this key. Only a
+/// voter with a leader answers.
 async fn header(client: &mut Client, patience: Duration) -> Option<ResponseHeader> {
     read_cluster_key(client, GetOptions::new(), patience).await?.ok()
 }
 
-/// Makes this read. Returns `None` if there is no answer in time.
+/// Reads the cluster's key. Returns `None` if there is no answer in time.
 pub(crate) async fn read_cluster_key(
     client: &mut Client,
     options: GetOptions,

@@ -46,9 +46,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a single attempt may take before another endpoint is tried. During an election, a
 /// surviving member can block a write for 7 s.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Number of attempts with this short limit, enough for an election: a longer attempt that starts
-/// just before its end would outlast it. After that, the limit doubles each time, for a store that
-/// is slow but works.
+/// The number of attempts with the short limit. They cover an election, so the call succeeds soon
+/// after it. The limit then doubles with each attempt, in case the store is only slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The largest accepted answer. The client's default of 4 MiB can be less than a page.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
@@ -77,7 +76,7 @@ impl EtcdStore {
         EtcdStore { endpoints, ready: None }
     }
 
-    /// Does the same, but calls wait until `turn` is `true`.
+    /// Creates a store whose calls wait until `turn` is `true`.
     pub fn new_when_ready(endpoints: Arc<Endpoints>, turn: watch::Receiver<bool>) -> Self {
         EtcdStore { endpoints, ready: Some(turn) }
     }
@@ -247,8 +246,8 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // A store that rejects connections immediately is tried many times within
-                        // one call.
+                        // Cap the limit, because attempts that fail at once would double it many
+                        // times.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // If only one endpoint is left and rejects connections, this keeps the loop

@@ -25,7 +25,7 @@ pub struct Deployer {
 
 impl Deployer {
     /// Exchanges the token in a file for a certificate with this name. Asks one seed after another.
-    /// Only the file's owner may be able to read it.
+    /// Rejects a token file that other users can read.
     ///
     /// # Errors
     /// No seed answers, or one rejects the token.

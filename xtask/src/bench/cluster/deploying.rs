@@ -79,8 +79,8 @@ impl Site {
     }
 }
 
-/// From the start of the command to the last changed file of the last host, beside a script that
-/// writes the same bytes, until as many plain watches have received them.
+/// Measures the time from the start of the command until the last host has changed its files. For
+/// comparison, a script writes the same bytes and waits for one plain watch per host.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
@@ -162,7 +162,7 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
 /// Watches a prefix, and reports when a change of a key that begins with `key` has arrived.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // Three bytes are four digits, and the last digits depend on what follows.
+    // Base64 encodes groups of three bytes, so search only for complete groups.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {
@@ -175,8 +175,8 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Writes the bytes of the newest deploy with two requests, like the command; returns when the last
-/// watch has received them.
+/// Writes the bytes of the newest deploy with two requests. Returns when the last watch has
+/// received them.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {
         let found = member.ask("/v3/kv/range", &range(prefix), FAILED)?;

@@ -16,20 +16,20 @@ use crate::paths::Exit;
 use crate::project::CONFIGURATION;
 use crate::ui::Ui;
 
-/// `quorate deploy` ends by itself after its `--wait`. This limit only ends one that hangs.
+/// `quorate deploy` ends by itself after its `--wait`. This limit only ends a command that hangs.
 const LIMIT: Duration = Duration::from_secs(3600);
 /// Time limit for creating or removing the directory in the node.
 const MOVE: Duration = Duration::from_secs(10);
 /// The directory of git, which `quorate deploy` ignores.
 const GIT: &str = ".git";
-/// More than a deploy holds. `quorate deploy` names the largest files of a directory above its
-/// limit, so it gets directories up to this size.
+/// The largest directory that is copied. This exceeds the limit of a deploy, so that `quorate
+/// deploy` can report which files are too large.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A directory on its way to a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
-    /// Its last part, which `quorate deploy` shows.
+    /// The last part of its path, which `quorate deploy` shows.
     name: String,
     /// Its files, with paths that start with its name.
     files: Vec<FileEntry>,

@@ -232,7 +232,7 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     let digest = hex(&Sha256::digest(text.as_bytes())[..6]);
     let more = match preset.faults {
         true => format!(
-            "# Nodes may change their network. To lose what h3 sends to h1, until the node ends:\n\
+            "# Nodes may change their network. To drop packets from h3 to h1 until h3 stops:\n\
              # docker-compose -f {} exec h3 ip route add {}/32 dev lo\n",
             preset.file(),
             place.address(1)
