@@ -117,7 +117,7 @@ impl Agent {
                 self.follow_up().await;
             }
             LoopEvent::FileRead(loaded) => self.take_file(loaded).await,
-            LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(prepared).await,
+            LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
             // These events only affect convergence, which is checked after each event.

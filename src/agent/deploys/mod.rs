@@ -69,7 +69,7 @@ enum Activity {
 /// An event for the agent's loop.
 pub(super) enum DeployEvent {
     /// The agent should apply this deploy.
-    Prepared(Prepared),
+    Prepared(Box<Prepared>),
     /// The running deploy has been saved, so the agent can converge.
     Saved,
 }
@@ -141,7 +141,7 @@ impl DeployFollower {
     /// Waits for the next event. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> DeployEvent {
         tokio::select! {
-            Some(prepared) = self.prepared.recv() => DeployEvent::Prepared(prepared),
+            Some(prepared) = self.prepared.recv() => DeployEvent::Prepared(Box::new(prepared)),
             Ok(()) = self.saved.changed() => DeployEvent::Saved,
             else => std::future::pending().await,
         }
