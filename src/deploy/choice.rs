@@ -55,7 +55,7 @@ pub enum Refused {
         "{}, not deploy {after}; run `quorate deploy plan` to compare with it",
         match newest {
             Some((id, by)) => format!("deploy {id} by {} is the newest one", shown(by)),
-            None => "no deploy is in force".to_owned(),
+            None => "no deploy is active".to_owned(),
         }
     )]
     Other {
