@@ -168,6 +168,7 @@ impl Agent {
         DeployStatus {
             follows,
             id: self.graph_file.source.deploy.as_ref().map(|one| one.id),
+            rolled_back: self.deploys.as_ref().and_then(|deploys| deploys.rolled_back),
             rejected: self.deploys.as_ref().and_then(|deploys| deploys.rejected.clone()),
             failed,
             failures,

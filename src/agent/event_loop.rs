@@ -123,7 +123,7 @@ impl Agent {
             // These events only affect convergence, which is checked after each event.
             LoopEvent::Exchange(ExchangeEvent::Published)
             | LoopEvent::Cluster
-            | LoopEvent::Deploy(DeployEvent::Saved) => {}
+            | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
             LoopEvent::Request(request) => {
                 if !request.answer.is_closed() && super::requests::answer(self, request) {
                     self.exports_changed().await;

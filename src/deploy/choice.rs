@@ -164,6 +164,13 @@ impl Deploys {
         self.iter().rfind(|(_, one)| one.rolled_back.is_none() && one.is_for(host))
     }
 
+    /// The newest deploy for this host that was rolled back.
+    pub fn newest_rolled_back(&self, host: &HostName) -> Option<u64> {
+        self.iter()
+            .rfind(|(_, one)| one.rolled_back.is_some() && one.is_for(host))
+            .map(|(id, _)| id)
+    }
+
     /// Decides which deploy a host runs next. With `accepted`, an operator has accepted the store
     /// as it is.
     pub fn next_for(

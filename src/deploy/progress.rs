@@ -91,6 +91,8 @@ impl HostState {
                 HostState::Kept(deploy.id.unwrap_or_default())
             }
             _ if deploy.id != wanted || !record.converged => HostState::Busy,
+            // This report is older than a rollback. The host may be running the undone deploy.
+            _ if deploy.rolled_back < deploys.newest_rolled_back(host) => HostState::Busy,
             _ if deploy.failures > 0 => {
                 HostState::Failed { count: deploy.failures, names: deploy.failed.clone() }
             }
@@ -197,7 +199,8 @@ pub fn states_since(
 ) -> BTreeMap<HostName, HostState> {
     let mut states = states(hosts, deploys);
     for (host, state) in &mut states {
-        if *state == HostState::Offline && before.get(host).is_some_and(KnownHost::is_reporting) {
+        let is_absent = matches!(state, HostState::Offline | HostState::Silent);
+        if is_absent && before.get(host).is_some_and(KnownHost::is_reporting) {
             *state = HostState::WentOffline;
         }
     }

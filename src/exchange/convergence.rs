@@ -37,6 +37,9 @@ pub struct DeployStatus {
     /// The deploy that it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
+    /// The newest deploy whose rollback the host has processed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<RejectedDeploy>,

@@ -76,3 +76,17 @@ fn restarted_agent_withdraws_no_export() {
     assert!(!changes.iter().any(is_gone), "{changes:?}");
     assert_eq!(cluster.since("h3", "web"), since, "nothing happened there");
 }
+
+/// The old report of h2 names the right deploy, but h2 could have applied deploy 2 since then.
+#[test]
+fn rollback_waits_for_a_host_that_has_not_reported() {
+    let cluster = Cluster::before_second_deploy();
+    let h2 = nix::unistd::Pid::from_raw(cluster.agent("h2").pid());
+    nix::sys::signal::kill(h2, Signal::SIGSTOP).unwrap();
+    cluster.deploy(&["--on", "h2", "--wait", "0"]).exits(6);
+    let said = cluster.ask(&["rollback", "--wait", "1"]);
+    nix::sys::signal::kill(h2, Signal::SIGCONT).unwrap();
+    said.exits(6);
+    cluster.all_converge();
+    cluster.all_have("motd", "one");
+}

@@ -5,7 +5,7 @@
 use std::fs;
 
 use crate::cluster::Cluster;
-use crate::support::{LONG, wait_with};
+use crate::support::LONG;
 
 /// Deploys to h2, and stops the only voter before the last resource of h2 ends.
 fn lose_store_during_deploy(return_after: &str) -> Cluster {
@@ -15,8 +15,7 @@ fn lose_store_during_deploy(return_after: &str) -> Cluster {
     cluster.deploy(&["--on", "h2", "--return-after", return_after, "--wait", "0"]).exits(6);
     cluster.gets("h2", "motd", "two");
     cluster.kill("h1");
-    let is_closed = || std::net::TcpStream::connect(("127.0.0.1", cluster.hosts[0].client)).err();
-    wait_with(LONG, || "etcd ends".to_owned(), is_closed);
+    cluster.agent("h2").until(LONG, |status| status["cluster"]["quorum"] == false);
     fs::write(cluster.path("h2", "go"), "").expect("a file");
     cluster
 }

@@ -14,7 +14,7 @@ fn steps_reach_all_hosts_in_order_with_one_deploy() {
     let commands = ["h1", "h2", "h3"].map(|host| (host, format!("echo {host} >>OUT/h1/order")));
     cluster.also_runs(&commands.each_ref().map(|(host, command)| (*host, command.as_str())));
     let said = cluster.deploy(&["--steps", "1,50%,all"]).exits(0);
-    said.says("of 3: h1\n").says("of 3: h1, h2\n").says("h1 h2 h3  converged");
+    said.says("step 1/3  h1\n").says("step 2/3  h1, h2\n").says("h1 h2 h3  converged");
     assert_eq!(cluster.file("h1", "order").as_deref(), Some("h1\nh2\nh3\n"));
     assert_eq!(cluster.stored()[0], [1, 2]);
     cluster.deploy(&[]).exits(0).says("nothing to deploy");
@@ -49,10 +49,10 @@ fn mistake_for_the_last_host_prevents_the_first_step() {
     assert_eq!(cluster.stored()[0], [1]);
 }
 
-/// Starts a deploy in two steps. Its first step lasts until the file `go` exists on h1.
-fn start_slow_deploy(cluster: &Cluster) -> std::process::Child {
+/// Starts a deploy in steps. Its first step lasts until the file `go` exists on h1.
+fn start_slow_deploy(cluster: &Cluster, steps: &str) -> std::process::Child {
     cluster.also_runs(&[("h1", "until test -e OUT/h1/go; do sleep 0.05; done")]);
-    let mut command = cluster.command(&["--steps", "1,all", "site"]);
+    let mut command = cluster.command(&["--steps", steps, "site"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     cluster.gets("h1", "motd", "two");
     child
@@ -61,7 +61,7 @@ fn start_slow_deploy(cluster: &Cluster) -> std::process::Child {
 #[test]
 fn interrupted_steps_continue_with_the_same_command() {
     let cluster = Cluster::before_second_deploy();
-    let child = start_slow_deploy(&cluster);
+    let child = start_slow_deploy(&cluster, "1,all");
     kill(Pid::from_raw(child.id().try_into().unwrap()), Signal::SIGINT).unwrap();
     Said::of(child.wait_with_output().unwrap()).exits(130);
     fs::write(cluster.path("h1", "go"), "").unwrap();
@@ -75,11 +75,41 @@ fn interrupted_steps_continue_with_the_same_command() {
 #[test]
 fn steps_stop_after_a_deploy_of_somebody_else() {
     let cluster = Cluster::before_second_deploy();
-    let child = start_slow_deploy(&cluster);
+    let child = start_slow_deploy(&cluster, "1,all");
     cluster.write("files/motd", "three");
     cluster.deploy(&["--on", "h3"]).exits(0);
     fs::write(cluster.path("h1", "go"), "").unwrap();
     Said::of(child.wait_with_output().unwrap()).exits(6).says("deploy 2 is unfinished: deploy 3");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
     assert_eq!(cluster.stored()[0], [1, 2, 3]);
+}
+
+#[test]
+fn paused_steps_do_not_continue_past_an_offline_host() {
+    let mut cluster = Cluster::before_second_deploy();
+    cluster.deploy(&["--steps", "2"]).exits(0);
+    cluster.agents.remove("h2").unwrap().stop(Signal::SIGTERM, crate::support::LONG);
+    cluster.until("h2 is offline", |states| states["h2"] == "offline");
+    cluster
+        .deploy(&["--steps", "2,all"])
+        .exits(1)
+        .says("h2 has received this deploy and is offline");
+    assert_eq!(cluster.file("h3", "motd").as_deref(), Some("one"));
+}
+
+#[test]
+fn steps_without_time_to_wait_are_rejected() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.deploy(&["--steps", "1,all", "--wait", "0"]).exits(2);
+    assert_eq!(cluster.stored()[0], [1]);
+}
+
+#[test]
+fn deploy_that_somebody_rolls_back_exits_with_6() {
+    let cluster = Cluster::before_second_deploy();
+    let child = start_slow_deploy(&cluster, "all");
+    cluster.ask(&["rollback", "--wait", "0"]).says("deploy 2  rolled back");
+    cluster.gets("h1", "motd", "one");
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    Said::of(child.wait_with_output().unwrap()).exits(6);
 }

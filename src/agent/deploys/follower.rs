@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reader::Reader;
-use super::{Activity, InForce, Prepared, trial};
+use super::{Activity, DeployEvent, InForce, Prepared, trial};
 use crate::agent::event_loop::until;
 use crate::cluster::shell::fault;
 use crate::deploy::{self, Deploys, Next, RunningDeploy};
@@ -28,7 +28,7 @@ const CUT_OFF: &str = "the host lost its cluster after it applied the deploy; ru
 
 pub(super) struct Follower {
     pub(super) reader: Reader,
-    pub(super) prepared: mpsc::Sender<Prepared>,
+    pub(super) events: mpsc::Sender<DeployEvent>,
     /// The graph that the agent runs.
     pub(super) in_force: watch::Receiver<InForce>,
     pub(super) activity: watch::Receiver<Activity>,
@@ -47,8 +47,10 @@ struct FollowerState {
     running: Option<RunningDeploy>,
     /// The addresses of the running deploy's inputs.
     inputs: BTreeSet<String>,
-    /// The last deploy whose trial has failed.
-    abandoned: Option<RunningDeploy>,
+    /// The deploys whose trials have failed.
+    abandoned: Vec<RunningDeploy>,
+    /// The last rollback that was reported to the agent.
+    rolled_back: Option<u64>,
     /// The last deploy that was sent. An inner `None` means that no deploy is meant for this host.
     sent: Option<Option<RunningDeploy>>,
     /// The deploy that `loading` reads.
@@ -72,7 +74,7 @@ impl Follower {
             fallback: Some(Instant::now() + PATIENCE),
             ..FollowerState::default()
         };
-        while !self.prepared.is_closed() {
+        while !self.events.is_closed() {
             tokio::select! {
                 // A trial must not end after the agent has switched to another deploy.
                 biased;
@@ -96,6 +98,16 @@ impl Follower {
                 },
             }
             self.load_next(&mut state);
+            self.report_rollback(&mut state).await;
+        }
+    }
+
+    /// Reports a rollback to the agent, after the deploy that the host returns to.
+    async fn report_rollback(&self, state: &mut FollowerState) {
+        let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
+        if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
+            state.rolled_back = newest;
+            drop(self.events.send(DeployEvent::RolledBack(newest)).await);
         }
     }
 
@@ -114,7 +126,7 @@ impl Follower {
         } else if state.loading.is_none() || state.wanted != wanted {
             let record = wanted.as_ref().and_then(|one| known.get(one.id)).cloned();
             state.loading = Some(match &wanted {
-                Some(deploy) if wanted == state.abandoned => {
+                Some(deploy) if state.abandoned.contains(deploy) => {
                     Box::pin(std::future::ready(Ok(Prepared::rejected(deploy, CUT_OFF.to_owned()))))
                 }
                 _ => Box::pin(self.reader.clone().prepare(wanted.clone(), record)),
@@ -141,7 +153,7 @@ impl Follower {
             state.sent = Some(prepared.deploy.clone());
         }
         // This fails only if the agent has ended, and then the loop ends too.
-        drop(self.prepared.send(prepared).await);
+        drop(self.events.send(DeployEvent::Prepared(Box::new(prepared))).await);
     }
 
     /// Starts the trial of the deploy that the agent now runs, or saves it without a trial.
@@ -183,7 +195,11 @@ impl Follower {
             return self.save(state).await;
         };
         tracing::error!(id, "cluster lost after a deploy, returning to the previous deploy");
-        state.abandoned = Some(deploy.clone());
+        state.abandoned.push(deploy.clone());
+        // The previous deploy may no longer compile. The agent then keeps the new deploy, which has
+        // to be saved when the store is back. A successful return cancels this.
+        let answer = trial::answer(self.reader.store.clone(), id);
+        state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;
         self.send(state, previous).await;
     }

@@ -72,6 +72,8 @@ pub(super) enum DeployEvent {
     Prepared(Box<Prepared>),
     /// The running deploy has been saved, so the agent can converge.
     Saved,
+    /// The earlier events include the rollback of this deploy.
+    RolledBack(Option<u64>),
 }
 
 struct Tried {
@@ -82,7 +84,7 @@ struct Tried {
 
 /// The agent's side of deploys.
 pub(super) struct DeployFollower {
-    prepared: mpsc::Receiver<Prepared>,
+    events: mpsc::Receiver<DeployEvent>,
     in_force: watch::Sender<InForce>,
     activity: watch::Sender<Activity>,
     saved: watch::Receiver<Option<RunningDeploy>>,
@@ -91,6 +93,8 @@ pub(super) struct DeployFollower {
     pub(super) is_undecided: bool,
     /// The newest deploy, if it cannot be used.
     pub(super) rejected: Option<RejectedDeploy>,
+    /// The newest deploy whose rollback the agent has processed.
+    pub(super) rolled_back: Option<u64>,
     /// The deploy that was tried last.
     tried: Option<Tried>,
 }
@@ -107,7 +111,7 @@ impl DeployFollower {
             return None;
         }
         // The queue holds one deploy, which is fetched while the agent compiles the previous one.
-        let (sender, prepared) = mpsc::channel(1);
+        let (sender, events) = mpsc::channel(1);
         let (in_force, running) = watch::channel(InForce::Nothing);
         let reader = Reader {
             store: store.clone(),
@@ -119,7 +123,7 @@ impl DeployFollower {
         let activity = watch::Sender::new(Activity::Busy);
         let follower = Follower {
             reader,
-            prepared: sender,
+            events: sender,
             in_force: running,
             activity: activity.subscribe(),
             saved: saves,
@@ -128,7 +132,8 @@ impl DeployFollower {
         tokio::spawn(follower.run());
         let (rejected, tried) = (None, None);
         Some(DeployFollower {
-            prepared,
+            events,
+            rolled_back: None,
             in_force,
             activity,
             saved,
@@ -141,7 +146,12 @@ impl DeployFollower {
     /// Waits for the next event. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> DeployEvent {
         tokio::select! {
-            Some(prepared) = self.prepared.recv() => DeployEvent::Prepared(Box::new(prepared)),
+            Some(event) = self.events.recv() => {
+                if let DeployEvent::RolledBack(id) = event {
+                    self.rolled_back = id;
+                }
+                event
+            }
             Ok(()) = self.saved.changed() => DeployEvent::Saved,
             else => std::future::pending().await,
         }

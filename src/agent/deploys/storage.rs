@@ -21,6 +21,8 @@ const FOLDER: &str = "deploy";
 const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
+/// How many abandoned deploys a host remembers. The store keeps the same number of deploys.
+const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;
 
@@ -46,9 +48,9 @@ struct Running {
     v: u32,
     running: Option<Stored>,
     before: Option<Stored>,
-    /// The last deploy after which this host lost its cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    abandoned: Option<RunningDeploy>,
+    /// The deploys after which this host lost its cluster, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    abandoned: Vec<RunningDeploy>,
 }
 
 impl Storage {
@@ -61,14 +63,17 @@ impl Storage {
         self.read().running.map(|one| one.deploy)
     }
 
-    /// The last deploy after which this host lost its cluster.
-    pub(super) fn abandoned(&self) -> Option<RunningDeploy> {
+    /// The deploys after which this host lost its cluster.
+    pub(super) fn abandoned(&self) -> Vec<RunningDeploy> {
         self.read().abandoned
     }
 
     /// Records that this host must not apply the deploy again.
     pub(super) fn abandon(&self, deploy: RunningDeploy) -> io::Result<()> {
-        self.write(&Running { abandoned: Some(deploy), ..self.read() })
+        let mut running = self.read();
+        running.abandoned.insert(0, deploy);
+        running.abandoned.truncate(ABANDONED_MAX);
+        self.write(&running)
     }
 
     fn write(&self, running: &Running) -> io::Result<()> {
@@ -79,7 +84,7 @@ impl Storage {
 
     fn read(&self) -> Running {
         let path = self.folder.join(RUNNING);
-        let none = Running { v: VERSION, running: None, before: None, abandoned: None };
+        let none = Running { v: VERSION, running: None, before: None, abandoned: Vec::new() };
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return none,
@@ -309,6 +314,18 @@ mod tests {
         let files = fs::read_dir(home.path().join("deploy/files")).unwrap().count();
         let data = ["1", "2", "3"].map(|id| home.path().join(format!("deploy/{id}.data")).exists());
         assert_eq!((files, data), (2, [false, true, true]));
+    }
+
+    #[test]
+    fn abandoned_deploys_are_remembered_after_a_good_one() {
+        let home = tempfile::tempdir().unwrap();
+        let (storage, one) = (Storage::new(home.path()), directory(&[("site.yaml", "")]));
+        for id in [2, 3] {
+            storage.abandon(running(id, &one)).unwrap();
+        }
+        storage.save(4, &one).unwrap();
+        storage.record(Some(&running(4, &one)), &BTreeSet::new(), true).unwrap();
+        assert_eq!(storage.abandoned(), [running(3, &one), running(2, &one)]);
     }
 
     #[test]

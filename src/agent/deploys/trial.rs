@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Activity;
 use crate::deploy::{self, RunningDeploy};
@@ -12,13 +12,15 @@ use crate::store::{Store, StoreError};
 
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_secs(1);
+/// The time between two checks while resources are running.
+const INTERVAL: Duration = Duration::from_secs(5);
 /// How long the check waits for the resources of the deploy. Some graphs never converge.
 const RUNS_LIMIT: Duration = Duration::from_secs(600);
 
 /// Waits until the resources of the deploy have run. Returns whether the store then answers within
 /// `limit`.
 ///
-/// While resources are running, the store is also asked after each `limit`. A resource may hang
+/// While resources are running, the store is also asked at intervals. A resource may hang
 /// because an earlier one has cut the network.
 pub(super) async fn passes(
     store: Arc<dyn Store>,
@@ -26,19 +28,20 @@ pub(super) async fn passes(
     mut activity: watch::Receiver<Activity>,
     limit: Duration,
 ) -> bool {
-    let (key, idle) = (deploy::key(deploy.id), Activity::Idle(deploy));
-    let mut waited = Duration::ZERO;
+    let (id, idle, start) = (deploy.id, Activity::Idle(deploy), Instant::now());
     loop {
-        let has_run = timeout(limit, activity.wait_for(|now| *now == idle)).await.is_ok();
-        let answer = async {
-            while let Err(StoreError::Unavailable(_)) = store.keys(&key).await {
-                sleep(RETRY).await;
-            }
-        };
-        let has_answered = timeout(limit, answer).await.is_ok();
-        waited += limit;
-        if has_run || !has_answered || waited >= RUNS_LIMIT {
+        let has_run =
+            timeout(limit.min(INTERVAL), activity.wait_for(|now| *now == idle)).await.is_ok();
+        let has_answered = timeout(limit, answer(store.clone(), id)).await.is_ok();
+        if has_run || !has_answered || start.elapsed() >= RUNS_LIMIT {
             return has_answered;
         }
+    }
+}
+
+/// Waits until the store answers a read of this deploy's record.
+pub(super) async fn answer(store: Arc<dyn Store>, id: u64) {
+    while let Err(StoreError::Unavailable(_)) = store.keys(&deploy::key(id)).await {
+        sleep(RETRY).await;
     }
 }

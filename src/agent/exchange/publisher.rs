@@ -81,8 +81,10 @@ struct PublisherState {
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
     /// The revision of the last convergence record.
     convergence_written: i64,
-    /// The deploy and the revision of the last record that reported the host as converged.
-    last_converged: (Option<u64>, i64),
+    /// The deploy in the last record that reported the host as converged.
+    converged_deploy: Option<u64>,
+    /// When exports were last written, or were last waiting to be sealed.
+    exported_at: Option<Instant>,
     /// The number of lost connections when the convergence record was last confirmed in the store.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
@@ -142,7 +144,11 @@ impl Publisher {
                 own.own.doubt_before(since);
             }
             let wanted = self.wanted.borrow_and_update().clone();
-            let wanted = wanted.and_then(|wanted| sealer.seal(wanted, since));
+            let sealed = wanted.map(|wanted| sealer.seal(wanted, since));
+            if let Some(None) = sealed {
+                state.exported_at = Some(Instant::now());
+            }
+            let wanted = sealed.flatten();
             let own_convergence = self.own_convergence.borrow_and_update().clone();
             let step = async {
                 match self.step(state, sealer, &own, wanted.as_deref(), own_convergence).await {
@@ -324,9 +330,7 @@ impl Publisher {
                 let now = Instant::now();
                 let pending_since = *state.pending_since.get_or_insert(now);
                 state.busy_since = state.busy_since.or(Some(now)).filter(|_| !record.converged);
-                let (deploy, revision) = state.last_converged;
-                let has_switched = deploy != record.deploy_id();
-                let has_exported = state.exports_written > revision;
+                let has_switched = state.converged_deploy != record.deploy_id();
                 let due = match state.busy_since.filter(|_| before.converged) {
                     // Most deploys finish within the delay, and then one write is enough.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
@@ -337,7 +341,9 @@ impl Publisher {
                     Some(since) => since + CONVERGENCE_DELAY,
                     // A command waits for this record. After changed exports, the usual delay
                     // applies, so that the other hosts can receive them first.
-                    None if has_switched && record.converged && !has_exported => now,
+                    None if has_switched && record.converged => {
+                        state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
+                    }
                     None => (pending_since + CONVERGENCE_DELAY).max(*at + CONVERGENCE_INTERVAL),
                 };
                 if now < due {
@@ -358,7 +364,7 @@ impl Publisher {
         if committed.applied {
             state.convergence_written = committed.revision;
             if record.converged {
-                state.last_converged = (record.deploy_id(), committed.revision);
+                state.converged_deploy = record.deploy_id();
             }
             (state.last_convergence, state.pending_since) =
                 (Some((lease, record, Instant::now())), None);
@@ -591,7 +597,9 @@ impl PublisherState {
                 Some(keys::Key::Record(address)) => {
                     self.slots_written.insert(address.slot(), revision);
                 }
-                Some(keys::Key::Publisher(_)) => self.exports_written = revision,
+                Some(keys::Key::Publisher(_)) => {
+                    (self.exports_written, self.exported_at) = (revision, Some(Instant::now()));
+                }
                 Some(keys::Key::Presence(_)) => self.presence_written = revision,
                 _ => self.note_body(keys::chunk_of(host, key), is_put),
             }

@@ -41,13 +41,13 @@ const NOTHING_DEPLOYED: &str = "; nothing was deployed";
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate deploy plan site/                  show what would change on each host
-  quorate deploy site/                       deploy a directory to all hosts that run `empty`
-  quorate deploy --on h1 site/               only to h1; later without --on to all hosts
-  quorate deploy --steps 1,10%,all site/     in three steps; roll back if a host fails
-  quorate deploy status                      show which host runs which deploy
-  quorate deploy rollback                    return to the deploy before the newest one
-  quorate deploy ./status                    deploy a directory that is named like a command
+  quorate deploy plan site/               show what would change on each host
+  quorate deploy site/                    deploy to all hosts that run `empty`
+  quorate deploy --on h1 site/            deploy to h1 only
+  quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
+  quorate deploy status                   show which host runs which deploy
+  quorate deploy rollback                 undo the newest deploy
+  quorate deploy ./status                 deploy a directory named `status`
 
 A host reads HOST.yaml in the directory, or else site.yaml. Relative paths in `source`, \
 `template`, `fragments`, `input` and `inputs` name files of the directory. If you may deploy, you \

@@ -27,6 +27,10 @@ pub(super) async fn run(
     output: &Output,
     connected: &Connected,
 ) -> Answer {
+    if output.wait == 0 && !submit.steps.is_empty() {
+        let sentence = "--steps waits for the hosts of each step; remove --wait 0".to_owned();
+        return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
+    }
     let directory = source::read(path)?;
     let folder = path.to_owned();
     let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
@@ -53,8 +57,21 @@ pub(super) async fn run(
     let online: Vec<HostName> = hosts.filter(is_reporting).collect();
     let begun = known.deploys.newest().map(|(_, record)| record);
     let begun = begun.filter(|record| record.sha256 == new.directory.sha256());
+    begun.map_or(Ok(()), |begun| may_continue(begun, &known))?;
     let stages = deploy::stages(&steps, online, begun).map_err(failed)?;
     new.apply_in_stages(stages).await
+}
+
+/// Fails if a host of an earlier step is offline, because the deploy may be the cause.
+fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError> {
+    let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
+    match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {
+        Some((host, _)) => Err(failed(format!(
+            "{host} has received this deploy and is offline; run `quorate deploy rollback`, or \
+             select further hosts with --on instead of --steps"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// A directory to deploy, with the options of the command.
@@ -76,6 +93,12 @@ struct Applied {
 }
 
 impl Applied {
+    /// Also reports a failure if somebody has rolled the deploy back in the meantime.
+    fn exit_code(&self) -> u8 {
+        let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
+        if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
+    }
+
     fn json(&self) -> Json {
         let hosts = show::states_json(&self.states);
         json!({"v": 1, "deploy": self.id, "stored": self.is_new, "hosts": hosts})
@@ -87,7 +110,7 @@ impl Applied {
 
     fn answer(&self, output: &Output) -> (String, u8) {
         let text = if output.json { show::document(&self.json()) } else { self.text() };
-        (text, exit_code(&self.states))
+        (text, self.exit_code())
     }
 }
 
@@ -189,15 +212,20 @@ impl NewDeploy<'_> {
         let (all, count) = (self.on.clone(), stages.len());
         let mut last: Option<Applied> = None;
         for (number, hosts) in (1..).zip(stages) {
+            let selected = hosts.clone().unwrap_or_default();
             self.on = hosts.or_else(|| all.clone());
             let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
             self.output.progress(last.as_ref().map(Applied::text).unwrap_or_default());
-            self.output.progress(format_args!("step {number}    of {count}: {hosts}\n"));
+            self.output.progress(format_args!("step {number}/{count}  {hosts}\n"));
             let applied = self.apply_stage().await.map_err(|error| match &last {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            if exit_code(&applied.states) != 0 {
+            // A selected host may have gone offline before its stage, and then it tests nothing.
+            let is_untested = applied.states.iter().any(|(host, state)| {
+                !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
+            });
+            if is_untested || applied.exit_code() != 0 {
                 return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
             }
             // Later steps must not replace a deploy or a rollback of somebody else.
