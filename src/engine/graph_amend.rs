@@ -2,7 +2,6 @@
 //! vertices nor their edges. Other graphs take the path in `graph_change`.
 
 use super::vertex::VertexState;
-use super::view::SuccessorGate;
 use super::{Command, Engine, State, Timestamp, VertexId};
 use crate::graph::Graph;
 
@@ -37,26 +36,12 @@ impl Engine {
 
     /// Replaces the vertices in these slots with those of `new`.
     pub(super) fn replace_changed_slots(&mut self, now: Timestamp, new: &Graph, changed: &[usize]) {
-        let mut old_gates = Vec::with_capacity(changed.len());
         for at in changed {
-            old_gates.push(self.slots[*at].state.successor_gate());
             self.replace_slot(now, new, *at);
         }
-        for (at, old_gate) in changed.iter().zip(old_gates) {
+        for at in changed {
             self.commands.push(Command::Watch(self.slots[*at].id.clone()));
-            for from in std::mem::take(&mut self.slots[*at].predecessors) {
-                let gate = self.slots[from].state.successor_gate();
-                self.slots[*at].link_predecessor(from, gate);
-            }
             self.mark(*at);
-            for k in 0..self.slots[*at].successors.len() {
-                let to = self.slots[*at].successors[k].to;
-                // Replaced successors count their predecessors themselves, in the loop above.
-                if old_gate != SuccessorGate::Waiting && changed.binary_search(&to).is_err() {
-                    self.slots[to].predecessor_moved(old_gate, SuccessorGate::Waiting);
-                    self.mark(to);
-                }
-            }
         }
     }
 
@@ -79,7 +64,6 @@ impl Engine {
         let slot = &mut self.slots[at];
         slot.awaits_old_run = self.removed_runs.contains_key(&slot.id.resource);
         slot.inherit(&old);
-        (slot.rank, slot.successors, slot.predecessors) =
-            (old.rank, old.successors, old.predecessors);
+        slot.take_edges(old);
     }
 }

@@ -103,8 +103,8 @@ impl Engine {
             let (Some(from), Some(to)) = (from, to) else { continue };
             let notify = edge.notify || self.slots[from].events_are_changes;
             self.slots[from].successors.push(Successor { to, notify });
-            let gate = self.slots[from].state.successor_gate();
-            self.slots[to].link_predecessor(from, gate);
+            let gate = self.slots[from].gate;
+            self.slots[to].link_predecessor(from, gate, notify);
         }
         for at in 0..self.slots.len() {
             if self.slots[at].refreshes.is_empty() {

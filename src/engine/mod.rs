@@ -33,7 +33,7 @@ use self::locks::Locks;
 pub use self::run_end::timeout_message;
 use self::run_end::{RemovedVertex, RunEnd};
 use self::timers::Timers;
-use self::vertex::{VertexState, Watch};
+use self::vertex::{Successor, VertexState, Watch};
 use self::view::Tally;
 pub use self::view::{Attempt, Blockage, Failure, State, Summary, VertexView};
 use crate::graph::{Graph, Vertex};
@@ -249,17 +249,18 @@ impl Engine {
             self.update_queues(at);
             let slot = &mut self.slots[at];
             let (old, new) = (slot.state, slot.derive());
+            if old != new {
+                slot.enter(new, now);
+                self.tally.shift(old, new);
+            }
+            let (old, new) = (slot.gate, slot.derive_gate());
             if old == new {
                 continue;
             }
-            slot.enter(new, now);
-            self.tally.shift(old, new);
-            if old.successor_gate() == new.successor_gate() {
-                continue;
-            }
+            slot.gate = new;
             for k in 0..self.slots[at].successors.len() {
-                let to = self.slots[at].successors[k].to;
-                self.slots[to].predecessor_moved(old.successor_gate(), new.successor_gate());
+                let Successor { to, notify } = self.slots[at].successors[k];
+                self.slots[to].predecessor_moved(old, new, notify);
                 self.mark(to);
             }
         }

@@ -98,10 +98,14 @@ pub(super) struct VertexState {
     pub(super) rank: usize,
     pub(super) successors: Vec<Successor>,
     pub(super) predecessors: Vec<usize>,
-    /// Number of predecessors that are pending or running.
+    /// Number of predecessors that are pending or running, or that may still be refreshed.
     unfinished_predecessors: usize,
     /// Number of predecessors that failed or are blocked.
     failed_predecessors: usize,
+    /// Number of unfinished predecessors that may refresh this vertex.
+    unfinished_notifiers: usize,
+    /// The effect of this vertex that its successors have counted.
+    pub(super) gate: SuccessorGate,
 }
 
 impl VertexState {
@@ -140,6 +144,8 @@ impl VertexState {
             predecessors: Vec::new(),
             unfinished_predecessors: 0,
             failed_predecessors: 0,
+            unfinished_notifiers: 0,
+            gate: SuccessorGate::Waiting,
         }
     }
 
@@ -356,6 +362,24 @@ impl VertexState {
         }
     }
 
+    /// Computes the effect on the successors. They also wait while this vertex may still be
+    /// refreshed, because they would otherwise run before it.
+    pub(super) fn derive_gate(&self) -> SuccessorGate {
+        match self.state.successor_gate() {
+            SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,
+            gate => gate,
+        }
+    }
+
+    /// Takes over the edges and their counts from the previous version of the resource.
+    pub(super) fn take_edges(&mut self, old: VertexState) {
+        (self.rank, self.gate) = (old.rank, old.gate);
+        (self.successors, self.predecessors) = (old.successors, old.predecessors);
+        self.unfinished_predecessors = old.unfinished_predecessors;
+        self.failed_predecessors = old.failed_predecessors;
+        self.unfinished_notifiers = old.unfinished_notifiers;
+    }
+
     /// Removes all edges.
     pub(super) fn unlink(&mut self) {
         self.successors.clear();
@@ -363,20 +387,24 @@ impl VertexState {
         self.rank = 0;
         self.unfinished_predecessors = 0;
         self.failed_predecessors = 0;
+        self.unfinished_notifiers = 0;
     }
 
     /// Adds a predecessor and counts its state.
-    pub(super) fn link_predecessor(&mut self, from: usize, gate: SuccessorGate) {
+    pub(super) fn link_predecessor(&mut self, from: usize, gate: SuccessorGate, notify: bool) {
         self.predecessors.push(from);
-        match gate {
-            SuccessorGate::Open => {}
-            SuccessorGate::Waiting => self.unfinished_predecessors += 1,
-            SuccessorGate::Blocked => self.failed_predecessors += 1,
-        }
+        self.predecessor_moved(SuccessorGate::Open, gate, notify);
     }
 
     /// Updates the counts after the state of a predecessor changed.
-    pub(super) fn predecessor_moved(&mut self, old: SuccessorGate, new: SuccessorGate) {
+    pub(super) fn predecessor_moved(
+        &mut self,
+        old: SuccessorGate,
+        new: SuccessorGate,
+        notify: bool,
+    ) {
+        self.unfinished_notifiers += usize::from(notify && new == SuccessorGate::Waiting);
+        self.unfinished_notifiers -= usize::from(notify && old == SuccessorGate::Waiting);
         match old {
             SuccessorGate::Open => {}
             SuccessorGate::Waiting => self.unfinished_predecessors -= 1,

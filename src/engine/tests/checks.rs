@@ -98,10 +98,26 @@ impl Model {
         if self.open_runs.iter().any(|open_run| open_run.vertex.resource == *id) {
             return Some("another run of it is under way".into());
         }
+        if let Some(from) = self.predecessors(id).find(|from| self.may_be_refreshed(from, states)) {
+            return Some(format!("{from} may be refreshed"));
+        }
         let bad = self
             .predecessors(id)
             .find(|from| !matches!(states[from], State::Ok | State::WouldChange))?;
         Some(format!("{bad} is {}", states[bad]))
+    }
+
+    /// Whether a chain of notifying edges leads from an unfinished vertex to this vertex.
+    fn may_be_refreshed(&self, id: &ResourceId, states: &States<'_>) -> bool {
+        let edges = self.graph.iter().flat_map(|graph| &graph.edges);
+        let mut notifiers = edges.filter(|((from, to), edge)| {
+            to == id && (edge.notify || self.vertices[from].spec.resource.event_is_change())
+        });
+        notifiers.any(|((from, _), _)| match states[from] {
+            State::Pending | State::Running => true,
+            State::Ok | State::WouldChange => self.may_be_refreshed(from, states),
+            State::Failed | State::Blocked => false,
+        })
     }
 
     fn predecessors<'a>(&'a self, id: &'a ResourceId) -> impl Iterator<Item = &'a ResourceId> {

@@ -316,3 +316,25 @@ fn repeated_pauses_work_with_failed_vertices() {
     world.finish_all();
     assert_eq!(world.states(), "dir:ok file:ok other:ok");
 }
+
+#[test]
+fn vertex_waits_for_a_predecessor_that_may_be_refreshed() {
+    for more in ["", " z"] {
+        let mut world = TestEngine::settled("a b c a>>b b>c");
+        world.graph(&format!("a=2 b c=2 a>>b b>c{more}"));
+        assert_eq!(world.state("c"), State::Pending);
+        world.changed("a");
+        world.fails("b");
+        assert_eq!(world.state("c"), State::Blocked);
+    }
+}
+
+#[test]
+fn waiting_vertex_runs_if_no_refresh_comes() {
+    let mut world = TestEngine::settled("a b c d a>>b b>>c c>d");
+    world.touch("a");
+    world.touch("d");
+    assert_eq!(world.commands(), "run:a");
+    world.unchanged("a");
+    assert_eq!(world.commands(), "run:d");
+}
