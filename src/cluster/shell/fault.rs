@@ -1,10 +1,11 @@
-//! Places where a test kills this agent or ends one of its tasks. Only debug builds have them.
+//! Fault points, at which a test can kill this agent or one of its tasks. Fault points work only in
+//! debug builds.
 
 use crate::cluster::records::keys::ChangeKind;
 
-/// Kills this agent if `QUORATE_FAULT` names this step. `STEP@FILE` kills it only if the file
-/// exists, and removes the file. So only one of several hosts with the same setting dies. `STEP!`
-/// ends only the calling task, not the agent.
+/// Kills this agent if `QUORATE_FAULT` is set to `step`. With the value `STEP@FILE`, the agent dies
+/// only if it can delete `FILE`, so only one of several agents with this setting dies. With the
+/// value `STEP!`, only the calling task panics.
 pub(crate) fn point(step: &str) {
     if !cfg!(debug_assertions) {
         return;
@@ -17,8 +18,8 @@ pub(crate) fn point(step: &str) {
     }
 }
 
-/// A fault point in a membership change by the controller. The step consists of the kind of change
-/// and its progress: `add-opened`, `promote-made`, `remove-closed` and so on.
+/// A fault point in a membership change by the controller. The name of the step consists of the
+/// kind of change and its progress: `add-opened`, `promote-made`, `remove-closed` and so on.
 pub(super) fn change(kind: ChangeKind, done: &str) {
     if cfg!(debug_assertions) {
         let kind = match kind {

@@ -1,5 +1,5 @@
-//! Decides when other parts of the agent may use the store. While a new cluster forms, their
-//! requests would delay its members. These parts wait for a few seconds at most.
+//! Delays the agent's other uses of the store while a new cluster forms, because those requests
+//! would slow down the joining members. The delay is a few seconds at most.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::records::keys;
 use crate::store::{Change, Entry, Store, StoreError};
 
-/// The longest time that other parts wait for a new cluster. Seven hosts form a cluster in less
-/// time.
+/// The longest time that the rest of the agent waits for a new cluster. Seven hosts form a cluster
+/// in less time.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
-/// Allows other parts to use the store after the first attempt to claim the host name. If agents
-/// manage the members, a new host also waits until no more members are being added, since many
-/// hosts may have started together.
+/// Lets the rest of the agent use the store after the first attempt to claim the host name. Many
+/// hosts may have started together, so a new host also waits until no more members are being added.
+/// With an external etcd, the host skips that wait.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
     let mut named = agent.signals.named.subscribe();

@@ -1,5 +1,5 @@
-//! Runs the steps that [`crate::cluster::leave`] selects, and reports their results. It returns
-//! only after etcd has exited.
+//! Runs the shutdown steps that [`crate::cluster::leave`] selects, and reports their results. The
+//! shutdown is complete only after etcd has exited.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,13 +24,14 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 use crate::store::Store;
 
-/// How long a stopped host counts as away and not as dead.
+/// How long a host may be absent after a clean stop before it counts as dead.
 const AWAY: Duration = Duration::from_secs(600);
 
-/// Interval at which members are listed while another host takes over.
+/// How often the only voter polls the member list while it waits for a replacement.
 const LOOK: Duration = Duration::from_millis(300);
 
-/// Stops as requested. A stronger request can arrive meanwhile and takes effect at once.
+/// Stops the membership in the mode that `wish` holds. If `wish` changes to a more urgent mode
+/// during the stop, the new mode takes effect immediately.
 pub(super) async fn run(
     agent: &Arc<Context>,
     mut wish: watch::Receiver<Option<StopMode>>,
@@ -87,7 +88,8 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "still a member: this host is the only voter, or too few voters answer to remove it"
+                "this host stays a member: it is the only voter, or too few voters are reachable \
+                 to remove it"
             );
         }
         LeaveReport::HandsOn => {
@@ -111,7 +113,7 @@ async fn cease(tasks: Option<Tasks>) -> Event {
     Event::Done
 }
 
-/// Carries out a command about our member or our name claim.
+/// Runs a shutdown step that affects this host's etcd member or name claim.
 async fn act(agent: &Context, serving: Option<Serving>, command: Command) -> Event {
     let well = match (command, &serving) {
         (Command::Look, Some(serving)) => return look(agent, serving).await,
@@ -132,7 +134,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return Event::Failed };
     let voters: Vec<_> = members.iter().filter(|m| !m.learner).collect();
     let alone = voters.len() == 1 && voters.iter().any(|m| m.id == serving.member);
-    // The plan follows the same rules as the controller, which acts once this host asks to leave.
+    // Predict whether the controller will replace this only voter once it asks to leave. `plan`
+    // uses the same rules as the controller.
     if alone
         && let Some(seen) = leader::observation(agent).await
         && plan::lets_go(&seen, serving.member)
@@ -148,8 +151,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
 
 async fn prepare(agent: &Context, serving: &Serving) -> bool {
     agent.say(Role::Leaving, None);
-    // Store the other members' URLs, so that this host can rejoin. The host that created the
-    // cluster has no seeds.
+    // Store the other members' URLs, so that this host can rejoin even without `--seeds`. The host
+    // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
         // Add the other voters as endpoints, since this host releases its name claim after its own
@@ -216,8 +219,8 @@ async fn revoke(agent: &Context) -> bool {
     }
 }
 
-/// Removes this member through another one, if the remaining voters have a quorum of their own.
-/// etcd's own check is off, so nothing else would reject the removal.
+/// Asks another member to remove this member, but only if the remaining voters have a quorum. This
+/// function must check the quorum because etcd's own check is disabled.
 async fn remove_self(agent: &Context, serving: &Serving) -> bool {
     let Some(members) = topology::members(agent, serving.cluster).await else { return false };
     let others: Vec<_> = members.iter().filter(|m| !m.learner && m.id != serving.member).collect();
@@ -233,7 +236,7 @@ async fn remove_self(agent: &Context, serving: &Serving) -> bool {
     false
 }
 
-/// Counts the members that answer for our cluster and know its leader.
+/// Counts the members that answer, belong to this cluster and know its leader.
 async fn answering(agent: &Context, serving: &Serving, members: &[&Member]) -> usize {
     let urls = members.iter().filter_map(|m| m.client.first());
     let probes = futures_util::future::join_all(urls.map(|url| agent.rpc.probe(url))).await;

@@ -50,20 +50,20 @@ pub use super::leave::Mode as StopMode;
 pub struct Config {
     /// This host's name.
     pub host: HostName,
-    /// Whether somebody chose the name. Otherwise it is the machine's own name.
+    /// Whether the user chose the host name. If false, the name is the system's host name.
     pub named: bool,
     /// The state directory itself.
     pub state_dir: PathBuf,
     /// The cluster flags.
     pub flags: ClusterSettings,
-    /// The etcd program. Without it, the agent uses `QUORATE_ETCD`, then the search path.
+    /// The etcd program. If `None`, the agent uses `QUORATE_ETCD` or searches `PATH`.
     pub etcd_path: Option<PathBuf>,
     /// The program whose hidden `etcd-child` subcommand starts etcd; the default is the running
     /// program.
     pub child_program: Option<PathBuf>,
 }
 
-/// The cluster flags as typed.
+/// The cluster flags as given on the command line.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
     /// `--seeds`: client URLs of a cluster to join.
@@ -100,8 +100,9 @@ pub struct ClusterSettings {
     pub no_rejoin: bool,
     /// `--insecure-network`: allow URLs without TLS that other machines can reach.
     pub insecure_network: bool,
-    /// `--dead-after`: how long a voter may be unreachable, with its agent's claim lost, before the
-    /// controller replaces it. The default is [`DEAD_AFTER`]. Each controller uses its own value.
+    /// `--dead-after`: the controller replaces a voter that has been unreachable for this long and
+    /// whose agent has lost its name claim. The default is [`DEAD_AFTER`]. Each controller uses its
+    /// own value.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -119,13 +120,13 @@ pub const DEAD_AFTER: Duration = Duration::from_secs(60);
 /// A command to the agent, from a person or from one of the agent's tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentOrder {
-    /// Leave the cluster and end.
+    /// Leave the cluster and exit.
     Leave,
     /// Restart, with the same arguments.
     Restart,
-    /// Exit with a failure: the membership cannot be kept.
+    /// Exit with an error, because this agent can no longer take part in the cluster.
     Fail,
-    /// Recover the state directory while no agent uses it, and start again.
+    /// Stop, run a recovery on the state directory, and start again.
     Recover {
         /// Identifies the request in the outcome file of the state directory.
         request: String,
@@ -144,14 +145,14 @@ impl AgentOrder {
         }
     }
 
-    /// Parses an order from another host. A recovery is not accepted, since it must be requested on
-    /// the host that has the data.
+    /// Parses a command from another host. A recovery is not accepted, since it must be requested
+    /// on the host that has the data.
     fn parse(word: &str) -> Option<AgentOrder> {
         [AgentOrder::Leave, AgentOrder::Restart].into_iter().find(|order| order.as_str() == word)
     }
 }
 
-/// A running membership. Dropping it without [`ClusterHandle::stop`] kills the child.
+/// A running membership. Dropping it without [`ClusterHandle::stop`] kills the etcd process.
 pub struct ClusterHandle {
     /// The store. Its calls wait for a limited time while the cluster forms.
     pub store: Arc<dyn Store>,
@@ -161,16 +162,16 @@ pub struct ClusterHandle {
     pub state: Arc<state_folder::StateFolder>,
     /// Answers requests about the cluster.
     pub operator: Operator,
-    /// Orders that the agent has to carry out.
+    /// Commands that the agent has to carry out.
     pub orders: mpsc::Receiver<AgentOrder>,
     stop: watch::Sender<Option<StopMode>>,
     task: JoinHandle<()>,
 }
 
 impl ClusterHandle {
-    /// Ends the membership's tasks and the etcd child, and returns after the child has exited. The
-    /// mode can only become stronger: a further signal sends the next stronger mode during the
-    /// stop.
+    /// Stops the cluster tasks and etcd, and returns after etcd has exited. If the agent receives
+    /// another signal during the stop, the caller sends a more urgent `mode`. A less urgent mode is
+    /// ignored.
     pub async fn stop(mut self, mut mode: watch::Receiver<StopMode>) {
         loop {
             let wanted = *mode.borrow_and_update();
@@ -227,12 +228,12 @@ struct Context {
     rpc: etcd::rpc::Rpc,
     tls: tls::Credentials,
     status: watch::Sender<ClusterStatus>,
-    /// Sends orders to the agent.
+    /// Sends commands to the agent.
     orders: mpsc::Sender<AgentOrder>,
     signals: Signals,
 }
 
-/// The cluster flags, with defaults in the place of missing ones.
+/// The cluster flags, with defaults filled in.
 struct Settings {
     no_rejoin: bool,
     ideal: u16,
@@ -248,7 +249,7 @@ struct Settings {
 /// The etcd program and process of this host.
 struct LocalEtcd {
     program: Option<etcd::process::Program>,
-    /// Why there is no program, on a host that should have one.
+    /// Why no usable etcd program was found. `None` if this host has one or does not need one.
     missing: Option<String>,
     /// The program whose hidden subcommand starts etcd.
     starter: PathBuf,
@@ -273,7 +274,7 @@ struct Signals {
     unlisted: Notify,
     /// The cluster may have changed since the last status.
     news: Arc<Notify>,
-    /// The host record that belongs to the name claim has changed.
+    /// The content of this host's record has changed, so the name claim must be written again.
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,
@@ -316,7 +317,7 @@ impl Listen {
 }
 
 impl Context {
-    /// Updates the role of this host, and logs a change.
+    /// Sets the role of this host, and logs the role if it or its reason has changed.
     fn say(&self, role: Role, reason: Option<String>) {
         self.status.send_if_modified(|status| {
             let new = status.role != role || status.reason != reason;
@@ -352,7 +353,7 @@ impl Context {
     }
 }
 
-/// Seconds since 1970, for values that people read.
+/// Seconds since 1970, for timestamps that are shown to users.
 fn now_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map(|d| d.as_secs()).unwrap_or_default()
 }

@@ -35,8 +35,8 @@ impl From<StoreError> for ClaimError {
     }
 }
 
-/// Claims the name. This works if the name is free, or if an earlier run of the same state
-/// directory has it.
+/// Claims this host's name. The claim succeeds if the name is free, or is held by an earlier agent
+/// with the same state directory.
 pub(super) async fn claim(agent: &Context) -> Result<NameClaim, ClaimError> {
     let key = PerHost::Host.of(&agent.host);
     let (lease, seen) = tokio::join!(agent.store.grant(TTL), agent.store.range(&key));
@@ -90,7 +90,7 @@ fn record(agent: &Context) -> HostRecord {
     }
 }
 
-/// Keeps the claim while this future is polled, and starts once the cluster is known.
+/// Waits until the cluster is known, then holds the name claim until this future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
     let mut settled = agent.signals.settled.subscribe();
     if settled.wait_for(|known| *known).await.is_err() {
@@ -138,7 +138,7 @@ async fn keep(agent: &Context, claim: NameClaim) {
             // is lost.
             Err(error) => {
                 let silent = last.elapsed().as_secs();
-                tracing::debug!(%error, silent, "the claim could not be refreshed");
+                tracing::debug!(%error, silent, "cannot refresh the lease of the host name");
             }
         }
     }

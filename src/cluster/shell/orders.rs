@@ -1,5 +1,5 @@
-//! Carries out orders that other hosts write for this agent to `order/H`. The order is removed
-//! first, or a restart would repeat for ever.
+//! Carries out commands that other hosts write for this agent to the key `order/H`. The agent
+//! deletes the key first, since it would otherwise repeat a restart command forever.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::store::{Compare, Op, Store, Txn};
 /// The pause before the next request to a store that did not answer.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Carries out orders while this future is polled.
+/// Carries out commands from other hosts until this future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
-    // No host sends orders while the cluster still forms.
+    // Wait until the cluster has formed, since no host sends commands before then.
     let mut turn = agent.signals.others.subscribe();
     if turn.wait_for(|ours| *ours).await.is_err() {
         return;
@@ -46,8 +46,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Whether the order no longer exists. Only this agent removes its orders. So a missing order means
-/// that an earlier attempt succeeded and its answer was lost.
+/// Whether the command's key has been deleted. Only this agent deletes the key. So if the key is
+/// missing, an earlier delete request succeeded and its response was lost.
 async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
     let now = agent.store.range(key).await;
     now.is_ok_and(|now| now.entries.iter().all(|one| one.key != key || one.revision != revision))
@@ -55,10 +55,10 @@ async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
 
 fn obey(agent: &Context, record: &OrderRecord) {
     let Some(order) = AgentOrder::parse(&record.what) else {
-        tracing::warn!(by = %record.by, order = %record.what, "ignoring an unknown order");
+        tracing::warn!(by = %record.by, order = %record.what, "ignoring an unknown command");
         return;
     };
-    tracing::info!(by = %record.by, order = %order.as_str(), "order received");
+    tracing::info!(by = %record.by, order = %order.as_str(), "command received from another host");
     if agent.orders.try_send(order).is_err() {
         tracing::info!("the agent is already stopping");
     }

@@ -1,4 +1,4 @@
-//! Lets a command on this host use the store as its agent does.
+//! Lets a command connect to the store with the URLs and credentials of the local agent.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(super) fn of(agent: &Context) -> StoreAccess {
     }
 }
 
-/// Connects to the store. Requests fail later if no member answers.
+/// Creates a store client. This function never fails; if no member answers, the requests fail.
 pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
     let StoreAccess { urls, cluster, ours, alias, authority, certificate, user, .. } = access;
     let password =

@@ -1,6 +1,6 @@
-//! Named tasks that run as long as the membership does. If a task ends by itself, its name is
-//! reported to the agent. With a task missing, the agent could neither serve nor make room for
-//! another host.
+//! Named tasks that run as long as the membership does. If a task ends unexpectedly, the agent is
+//! notified so that it can restart or exit. Otherwise a broken agent would keep its place in the
+//! cluster.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    /// Starts a task; the name is for people.
+    /// Starts a task. `name` identifies the task in error messages.
     pub(super) fn start(
         &mut self,
         name: &'static str,
@@ -38,7 +38,7 @@ impl Tasks {
 
     /// Ends all tasks, and returns after they have ended.
     pub(super) async fn end(mut self) {
-        // Aborted tasks keep the state directory locked until they have really ended.
+        // Wait for the aborted tasks, since they keep the state directory locked until they end.
         self.tasks.shutdown().await;
     }
 }

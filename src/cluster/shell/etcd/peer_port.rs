@@ -1,5 +1,5 @@
-//! Lists the members over HTTP at etcd's peer port. That works without a leader, and is the only
-//! request that etcd 3.6 and later answer there.
+//! Lists the members over HTTP at etcd's peer port. This request works without a leader. etcd 3.6
+//! and later answer no other client request at that port.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::store::etcd::Access;
 
 const PATH: &str = "/members";
 const CLUSTER: &str = "x-etcd-cluster-id";
-/// The largest response that is read.
+/// The size limit for a response, in bytes.
 const BODY_MAX: usize = 1 << 20;
 
 /// A member in etcd's JSON response.
@@ -46,7 +46,7 @@ impl From<Listed> for Member {
     }
 }
 
-/// Returns the cluster ID and the members, or `None` without an answer within `limit`.
+/// Returns the cluster ID and the members, or `None` if etcd does not answer within `limit`.
 pub(crate) async fn members(
     url: &str,
     access: &Access,

@@ -1,5 +1,5 @@
-//! Runs etcd on the data of a state directory for as long as a recovery needs it. It listens only
-//! on sockets in that directory, and ends with its caller.
+//! Runs a temporary etcd on the data of a state directory during a recovery. Other hosts cannot
+//! reach this etcd, and it exits when the calling process exits.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -20,16 +20,17 @@ use crate::cluster::shell::state_folder::StateFolder;
 use crate::cluster::shell::tls;
 use crate::store::etcd::{Access, Endpoints};
 
-/// How long etcd may take until it answers, or has a leader.
+/// How long to wait for etcd to answer or to elect a leader.
 const READY: Duration = Duration::from_secs(30);
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// After this number of equal answers, etcd is assumed to have read all of its log.
+/// When the member list stays the same for this many polls, etcd is assumed to have read its whole
+/// write-ahead log.
 const SAME: u32 = 5;
 /// How long to wait for an etcd that does not report how much of its log it has applied. etcd
 /// writes its data to disk ten times a second.
 const REPLAYED: Duration = Duration::from_secs(2);
-/// How long etcd may take to end after TERM.
+/// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
 
 /// The names of etcd's sockets. Every etcd that an agent starts has the client socket.
@@ -39,14 +40,15 @@ const PEER: &str = "peer:0";
 /// A running private etcd.
 pub(crate) struct Private {
     running: Running,
-    /// The parent thread of etcd. etcd ends when this value is dropped, whatever happens.
+    /// The thread that started etcd. Dropping this value ends the thread, and the kernel then stops
+    /// etcd.
     _spawner: process::Spawner,
     /// The open directory of the sockets. The sockets are reached through its descriptor, since a
     /// socket path is limited to about a hundred bytes.
     _sockets: File,
     /// The certificates for this etcd, if the store may have authentication enabled.
     secured: Option<tls::throwaway::Throwaway>,
-    /// The client URL. It answers only after etcd has had a leader.
+    /// The client URL. etcd answers here only after it has had a leader.
     pub(crate) url: String,
     /// The URL where etcd answers as soon as it starts, even without a leader.
     pub(crate) early: String,
@@ -54,7 +56,7 @@ pub(crate) struct Private {
 }
 
 impl Private {
-    /// Starts an etcd with further arguments.
+    /// Starts etcd, with `further` appended to the usual arguments.
     pub(crate) async fn start(
         folder: &StateFolder,
         etcd: &process::Program,
@@ -72,8 +74,7 @@ impl Private {
         let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));
         let listen: Vec<String> = secured.iter().map(|one| one.url.clone()).collect();
-        // A child that was killed leaves its sockets behind, and etcd would not listen on them
-        // again.
+        // Remove the sockets that a killed etcd may have left behind, or etcd could not listen.
         for name in [CLIENT, PEER] {
             drop(std::fs::remove_file(sockets.join(name)));
         }
@@ -169,7 +170,7 @@ impl Private {
         }
     }
 
-    /// Access to the store in this etcd.
+    /// Returns the endpoints for a store client that uses this etcd.
     pub(crate) fn endpoints(&self, cluster: u64) -> Arc<Endpoints> {
         let access = match &self.secured {
             Some(secured) => Arc::clone(&secured.access),
@@ -188,7 +189,8 @@ impl Private {
     }
 }
 
-/// Access to the other members, with the certificate that the cluster's CA issued to this host.
+/// Returns the TLS settings for connections to the other members. The connections use the
+/// certificate that the cluster's CA issued to this host.
 pub(crate) fn access_of(folder: &StateFolder) -> Arc<Access> {
     let access = Access::new(None);
     let read = |path: &Path| std::fs::read_to_string(path).ok();

@@ -1,6 +1,6 @@
 //! The etcd process: finds the program, starts it so that it never outlives the agent, reads its
-//! log and reports its exit. Signals go only to our own child, or to an orphan that uses our state
-//! directory.
+//! log and reports its exit. The agent sends signals only to its own child, or to an orphaned etcd
+//! that uses its state directory.
 
 use std::collections::{HashMap, VecDeque};
 use std::ffi::OsString;
@@ -26,32 +26,33 @@ use crate::cluster::etcd::log;
 use crate::cluster::etcd::log::Line;
 use crate::cluster::membership::after_exit::Cause;
 
-/// The hidden subcommand with which our program starts etcd in its own process.
+/// The hidden quorate subcommand that sets the parent-death signal and then executes etcd.
 pub const SUBCOMMAND: &str = "etcd-child";
 /// How many of the last log lines are kept, to find the cause of an exit.
 const LINES_KEPT: usize = 200;
 /// The size at which `etcd.log` becomes `etcd.log.1`. This size holds several days of an idle
 /// member's log, and needs little disk space.
 const LOG_BYTES: u64 = 8 << 20;
-/// The same kind of error is logged at most this often.
+/// The minimum time between two log lines about the same kind of etcd error.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
-/// How many signals can be queued for the supervising task. There are two kinds, and each is sent
-/// once.
+/// How many signals can be queued for the supervising task. The agent sends only SIGTERM and
+/// SIGKILL, once each.
 const ORDERS: usize = 4;
 /// How long a program may take to print its version. etcd takes 40 ms, but it takes longer when
 /// hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The lowest priority, as nice(1) counts. When many hosts start on one machine, the processes that
-/// a host is waiting for should run first.
+/// The nice value of the lowest priority, used for version checks that are not urgent. When many
+/// agents start on one machine, more urgent processes should run first.
 const LAST: i32 = 19;
 /// How long etcd may take to print its version at the lowest priority. On a busy machine, a process
 /// with that priority may never run.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long an orphan may take to end after TERM.
+/// How long an orphaned etcd may take to exit after SIGTERM.
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
 
-/// Runs the hidden subcommand: `PARENT PROGRAM ARGS...`. It replaces this process by the program,
-/// which the kernel ends together with the agent. The function returns only on failure.
+/// Runs the hidden subcommand: `PARENT PROGRAM ARGS...`. It replaces this process with `PROGRAM`,
+/// and asks the kernel to stop `PROGRAM` when the agent exits. The function returns only on
+/// failure.
 pub fn exec_child(args: Vec<OsString>) -> io::Error {
     let mut args = args.into_iter();
     let parent = args.next().and_then(|a| a.to_str().and_then(|t| t.parse::<i32>().ok()));
@@ -61,11 +62,11 @@ pub fn exec_child(args: Vec<OsString>) -> io::Error {
             "usage: etcd-child PARENT PROGRAM ARGS",
         );
     };
-    // etcd moves its leadership to another member on TERM.
+    // Use SIGTERM, because etcd then transfers the leadership before it exits.
     if let Err(error) = nix::sys::prctl::set_pdeathsig(Signal::SIGTERM) {
         return error.into();
     }
-    // The parent may have ended before the line above.
+    // The agent may have exited before the parent-death signal was set.
     if nix::unistd::getppid() != Pid::from_raw(parent) {
         return io::Error::other("the agent has ended");
     }
@@ -87,7 +88,7 @@ pub(crate) enum Found {
 }
 
 impl Found {
-    /// The program, or an error for callers that need one.
+    /// Returns the program, or an error if no program was found.
     pub(crate) fn program(self) -> Result<Program, StartError> {
         match self {
             Found::Program(program) => Ok(program),
@@ -96,9 +97,9 @@ impl Found {
     }
 }
 
-/// Finds etcd: first at the path `given`, then at `QUORATE_ETCD`, then on the search path. It is an
-/// error if a named program cannot be used. Without `hurry`, the version check runs at the lowest
-/// priority.
+/// Finds etcd: first at the path `given`, then at `QUORATE_ETCD`, then on `PATH`. Fails if `given`
+/// or `QUORATE_ETCD` names an unusable program. If `hurry` is false, the version check first runs
+/// at the lowest priority.
 pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, StartError> {
     let named = std::env::var_os("QUORATE_ETCD").filter(|name| !name.is_empty());
     if let Some(path) = given.map(Path::to_path_buf).or(named.map(PathBuf::from)) {
@@ -118,7 +119,7 @@ pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, Sta
     })
 }
 
-/// Asks the program at `path` for its version. The inner error says why the program is too old.
+/// Asks the program at `path` for its version. The inner error means that the version is too old.
 async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, StartError> {
     let refuse = |why| StartError::NoEtcd { why: format!("{} {why}", path.display()) };
     let mut output = None;
@@ -174,8 +175,8 @@ pub(crate) fn scrubbed(mut command: Command) -> Command {
 type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
 /// The only thread that starts children. The kernel sends the parent-death signal when the thread
-/// that started the child ends, not when the process does. So this must not be a thread of the
-/// runtime.
+/// that started the child ends, not when the process does. A tokio thread may end early, so it must
+/// not start children.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
 }
@@ -188,7 +189,7 @@ impl Spawner {
         std::thread::Builder::new().name("etcd-spawner".into()).spawn(move || {
             let _runtime = runtime.enter();
             for (mut command, answer) in inbox {
-                // If the caller has gone, the child is dropped, which kills it.
+                // If the caller no longer waits, the child is dropped, which kills it.
                 drop(answer.send(command.spawn()));
             }
         })?;
@@ -206,11 +207,11 @@ impl Spawner {
 /// The exit of a child process.
 #[derive(Clone, Debug)]
 pub(crate) struct Exit {
-    /// For people: `exit code 1`, `signal 15`.
+    /// The exit status as text, for example `exit code 1` or `signal 15`.
     pub(crate) how: String,
-    /// A signal ended it.
+    /// The process was killed by a signal.
     pub(crate) by_signal: bool,
-    /// The log line that gives the reason.
+    /// The line of etcd's log that explains the exit.
     pub(crate) line: Option<Line>,
 }
 
@@ -224,7 +225,7 @@ impl Exit {
         }
     }
 
-    /// Describes the exit for people.
+    /// Describes the exit in one sentence.
     pub(crate) fn sentence(&self) -> String {
         match self.line.as_ref().filter(|_| !self.by_signal) {
             Some(line) => format!("etcd ended ({}): {}", self.how, line.message),
@@ -258,15 +259,15 @@ impl Running {
 
 /// The settings for starting etcd.
 pub(crate) struct Start<'a> {
-    /// Our own program, which has the hidden subcommand.
+    /// The quorate program, which starts etcd through [`SUBCOMMAND`].
     pub(crate) via: &'a Path,
     /// The etcd program.
     pub(crate) program: &'a Path,
-    /// Its arguments.
+    /// The arguments for etcd.
     pub(crate) arguments: Vec<String>,
-    /// Its working directory, where it creates its sockets.
+    /// The working directory, where etcd creates its sockets.
     pub(crate) directory: &'a Path,
-    /// The path of its log file.
+    /// The path of etcd's log file.
     pub(crate) log: PathBuf,
 }
 
@@ -321,8 +322,8 @@ async fn supervise(mut child: Child, mut orders: mpsc::Receiver<Signal>, mut log
             }
         }
     };
-    // The last lines give the reason. A process that the child started could keep the pipe open, so
-    // this waits only for a short time.
+    // Read the remaining log lines, which explain the exit. Wait only briefly, because a subprocess
+    // of the child could keep the pipe open.
     if let Some(mut lines) = lines {
         while let Ok(Ok(Some(text))) = timeout(Duration::from_millis(200), lines.next_line()).await
         {
@@ -344,8 +345,8 @@ fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// The child's log. A file gets all lines, memory keeps the last ones, and important lines also go
-/// to the agent's log.
+/// The log of etcd. All lines are written to a file, and the most recent lines are kept in memory.
+/// Important lines are also copied to the agent's log.
 struct Log {
     path: PathBuf,
     file: File,
@@ -366,7 +367,7 @@ impl Log {
         if self.size > LOG_BYTES {
             self.rotate();
         }
-        // A full disk must not end the supervision.
+        // Ignore write errors, so that etcd stays supervised when the disk is full.
         if writeln!(self.file, "{text}").is_ok() {
             self.size += text.len() as u64 + 1;
         }
@@ -402,8 +403,8 @@ impl Log {
     }
 }
 
-/// Ends etcd processes that use our data directory without an agent. After a crash, they may take a
-/// moment to end.
+/// Stops etcd processes that an earlier agent left running on `data_dir`. After an agent crashes,
+/// its etcd may take a moment to exit.
 pub(crate) async fn end_orphans(data_dir: &Path) {
     let wanted = format!("--data-dir={}", data_dir.display());
     let mut signal = Signal::SIGTERM;
@@ -430,7 +431,7 @@ pub(crate) async fn end_orphans(data_dir: &Path) {
     }
 }
 
-/// Returns processes of this user whose arguments name the directory.
+/// Returns the IDs of this user's processes that have the argument `wanted`.
 fn holders(wanted: &str) -> Vec<i32> {
     use std::os::unix::fs::MetadataExt;
     let own = nix::unistd::geteuid().as_raw();

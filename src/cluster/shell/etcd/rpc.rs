@@ -1,5 +1,5 @@
-//! Requests to single members of etcd, each with a time limit. None is repeated, since a repeated
-//! change of members could do harm.
+//! Requests to individual etcd members, each with a time limit. Membership changes are never
+//! retried here, since applying a change twice could do harm.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,11 +19,11 @@ use crate::store::etcd::{Access, ChannelOptions, read_cluster_key, requires_root
 
 /// How long a member may take to report its status.
 pub(crate) const PROBE: Duration = Duration::from_millis(500);
-/// How often a member that has not answered yet is pinged.
+/// The interval of keep-alive pings while a request waits for its response.
 const PING: Duration = Duration::from_secs(5);
 /// How long a membership change may take. etcd itself gives up after 7 s.
 const ORDER: Duration = Duration::from_secs(8);
-/// How long a member may take to defragment its database; 2 GiB take seconds.
+/// How long a member may take to defragment its database. A database of 2 GiB needs a few seconds.
 const DEFRAGMENT: Duration = Duration::from_secs(60);
 
 /// Connections to members, by URL.
@@ -44,8 +44,8 @@ impl Rpc {
     /// Returns the status of the member at `url`, or `None` if it does not answer in time.
     pub(crate) async fn probe(&self, url: &str) -> Option<MemberStatus> {
         match self.probe_once(url).await {
-            // The member answers, and may only need a new login. Retry, since a new connection logs
-            // in again.
+            // The member returned an error, perhaps because the login has expired. Retry on a new
+            // connection, which logs in again.
             Err(Refused) => self.probe_once(url).await.ok().flatten(),
             Ok(found) => found,
         }
@@ -208,7 +208,7 @@ impl Rpc {
         self.order(url, client.alarm(end, full, Some(options))).await.map(drop)
     }
 
-    /// Removes overwritten values before a revision. The space is free when this returns.
+    /// Compacts the history before `revision`. The space is free when this returns.
     pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         let options = CompactionOptions::new().with_physical();
@@ -228,7 +228,7 @@ impl Rpc {
         }
     }
 
-    /// Reads the database of the member at `url` in pieces. Each piece has its own time limit,
+    /// Reads the database of the member at `url` in chunks. Each chunk has its own time limit,
     /// since the total size is not known.
     pub(crate) async fn snapshot(
         &self,
@@ -287,8 +287,7 @@ impl Rpc {
     }
 }
 
-/// Returns the cluster ID and the members, as the member at the other end of this client knows
-/// them.
+/// Returns the cluster ID and the member list from the member that `client` is connected to.
 pub(crate) async fn listed(mut client: Client) -> Option<(u64, Vec<Member>)> {
     let list = timeout(PROBE * 2, client.member_list()).await.ok()?.ok()?;
     let cluster = list.header().map(ResponseHeader::cluster_id)?;

@@ -19,11 +19,11 @@ const FOLDER: &str = "snapshots";
 /// The pause after a scheduled snapshot could not be saved.
 const AGAIN: Duration = Duration::from_secs(600);
 
-/// How often to check the free space for etcd: a disk does not report when it fills.
+/// How often to poll the free disk space, since the kernel sends no event when a disk fills up.
 const LOOK: Duration = Duration::from_secs(60);
 
-/// Saves snapshots on schedule, while this future is polled. The leader has enough to do, so
-/// another voter saves them. The leader saves them only if it is the only voter.
+/// Saves snapshots on schedule until this future is dropped. To keep load off the leader, the other
+/// voters save the snapshots. The leader saves them only if it is the only voter.
 pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let (began, mut tried) = (Instant::now(), None::<Instant>);
     loop {
@@ -57,7 +57,7 @@ fn turn(agent: &Context) -> (usize, usize) {
 }
 
 /// Removes old snapshots when etcd is running out of disk space. The newest snapshot is removed
-/// only if less than half of the reserve is free.
+/// only if less than half of [`RESERVE`] is free.
 fn spare_etcd(agent: &Context) {
     let folder = agent.folder.path().join(FOLDER);
     let Some(free) = agent.child().and_then(|_| free_bytes(agent.folder.path())) else { return };
@@ -107,7 +107,7 @@ fn is_ours(agent: &Context) -> bool {
     status.role == Role::Voter && (voters == 1 || !leads)
 }
 
-/// Saves a snapshot from a voter: our own, else another follower, else the leader.
+/// Saves a snapshot from a voter. Tries the local etcd first, then the followers, then the leader.
 pub(in crate::cluster::shell) async fn save_from_any(
     agent: &Context,
     why: &str,

@@ -1,5 +1,5 @@
-//! Enables and disables authentication in etcd, and grants rights to hosts. This needs certificates
-//! of the cluster's own CA: without them, no agent could act as `root`, and the membership could no
+//! Enables and disables authentication in etcd, and grants rights to hosts. Authentication requires
+//! a cluster with its own CA. Otherwise no agent could act as `root`, and the membership could no
 //! longer change.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ pub struct AuthView {
     pub on: bool,
     /// The record about authentication in the store.
     pub record: Option<AuthRecord>,
-    /// The users of etcd, as far as this host may see them.
+    /// The etcd users. Empty if this host may not list them.
     pub users: Vec<String>,
     /// Why this host cannot change authentication.
     pub obstacle: Option<String>,
@@ -74,7 +74,7 @@ fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
 }
 
 impl Operator {
-    /// Whether authentication is enabled. This sends a request that only `root` may make.
+    /// Whether authentication is enabled. Finds out by sending a request that only `root` may make.
     pub async fn is_asked(&self) -> Result<bool, String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         asks(&agent).await
@@ -95,7 +95,7 @@ impl Operator {
     }
 
     /// Creates users for these hosts, grants their rights and enables authentication. Returns the
-    /// files of the operator's certificate.
+    /// paths of the operator's certificate and key.
     pub async fn auth_enable(
         &self,
         hosts: &Grants,
@@ -180,7 +180,7 @@ impl Operator {
         self.agent.upgrade().is_some_and(|agent| obstacle(&agent).is_none())
     }
 
-    /// All hosts that are members, or whose agents claim their names.
+    /// Returns all hosts that are etcd members or have a running agent.
     pub async fn hosts(&self) -> Result<BTreeSet<String>, String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         let mut hosts = BTreeSet::new();
@@ -246,7 +246,8 @@ async fn tell(agent: &Context, on: bool, channels: BTreeSet<String>) -> Result<(
     agent.store.txn(txn).await.map(drop).map_err(|why| why.to_string())
 }
 
-/// Sends a request that only `root` may make, with the certificate of this host.
+/// Whether authentication is enabled. Sends a request that only `root` may make, using this host's
+/// certificate, and checks whether etcd denies the request.
 async fn asks(agent: &Context) -> Result<bool, String> {
     let Some((authority, own)) = agent.tls.shown() else { return Ok(false) };
     let access: Arc<Access> = Access::new(None);
@@ -254,8 +255,8 @@ async fn asks(agent: &Context) -> Result<bool, String> {
     let urls = agent.endpoints.urls();
     let mut last = "no client URL of the cluster is known".to_owned();
     for url in urls.iter().filter(|url| url.starts_with("https://")) {
-        // Our own etcd is reached at the address where it listens, but its certificate has the
-        // advertised address.
+        // The agent connects to the listen address of the local etcd, but the certificate names the
+        // advertised address. So verify the certificate against the advertised address.
         let advertised = agent.addresses.client.first().filter(|_| *url == agent.own_url);
         if let Some(host) = advertised.and_then(|one| Url::parse("", one, 1).ok()) {
             access.set_alias(url, &host.host);
@@ -299,7 +300,7 @@ async fn share(client: &mut Client) -> Result<(), String> {
     set(client, SHARED, &users::shared()).await
 }
 
-/// Creates a user for a host. Without `slots`, its rights to export stay as they are.
+/// Creates an etcd user for a host. If `slots` is `None`, the host keeps its current export rights.
 async fn admit(
     client: &mut Client,
     host: &str,

@@ -1,7 +1,7 @@
-//! The controller: the agent whose etcd leads changes the membership.
+//! The controller, which changes the membership. It runs in the agent on the etcd leader's host.
 //!
-//! It acts only with a claim that is newer than all others, on data that are at most 2 s old, and
-//! on one change at a time.
+//! An agent acts as the controller only while it holds the newest claim to that role. It makes one
+//! change at a time, based on data that is at most 2 s old.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,8 +44,8 @@ const KNOCK: Duration = Duration::from_millis(5);
 const FRESH: Duration = Duration::from_secs(2);
 /// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
-/// The pause before a removed address is added again. If both happen within one second, etcd
-/// reports the new member as removed.
+/// The pause before a removed address is added again. If the removal and the addition happen within
+/// one second, etcd reports the new member as removed.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished changes are kept.
 const HISTORY: usize = 200;
@@ -56,7 +56,7 @@ enum LookOutcome {
     Follower,
     /// Nothing to do.
     Calm,
-    /// Learners are getting ready. Contains their URLs.
+    /// Learners are getting ready. The list contains their URLs.
     Forming(Vec<String>),
     /// Something was changed, so check again.
     Acted,
@@ -130,7 +130,7 @@ async fn records(store: &EtcdStore) -> Result<Records, StoreError> {
     topology::records(store, &Records::for_decisions(), UNLIMITED).await
 }
 
-/// Acts as the controller whenever our etcd leads, while this future is polled.
+/// Acts as the controller whenever the local etcd is the leader. Runs until the future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
     let mut serving = agent.signals.serving.subscribe();
     let mut written = None;
@@ -139,7 +139,7 @@ pub(super) async fn run(agent: Arc<Context>) {
         let Some(now) = now else { continue };
         tokio::select! {
             () = lead(&agent, &now, &mut written) => {}
-            // Our etcd ended, or another one has taken its place.
+            // The local etcd has exited or was restarted.
             _ = serving.changed() => {}
         }
     }
@@ -196,8 +196,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // Also wake up when `claim` changes: the store's watch reports our name claim before the
-        // claiming task has updated `claim`.
+        // Also wake up when `claim` changes. The store's watch is not enough, because it reports
+        // this host's name claim before `claim` has been updated.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -209,8 +209,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     }
 }
 
-/// Waits until one of these learners answers. Only the learners are probed, since a full check
-/// would send a request to every member at the busiest moment.
+/// Waits until one of these learners answers. Only the learners are probed, to avoid extra requests
+/// to the other members while they are busiest.
 async fn answer(agent: &Context, learners: &[String]) {
     tokio::time::sleep(FORMING).await;
     let each = learners.iter().map(|url| {
@@ -336,8 +336,8 @@ async fn claim(
     Ok(done.applied.then_some(LeaderClaim { revision: done.revision }))
 }
 
-/// Writes the reasons why nothing more is done, so that other hosts can show them. It does not
-/// write the same explanation twice.
+/// Writes to the store why the controller makes no further change, so that other hosts can show the
+/// reasons. An unchanged explanation is not written again.
 async fn explain(
     look: &ClusterLook<'_>,
     decision: &Decision,
@@ -353,7 +353,7 @@ async fn explain(
     Ok(())
 }
 
-/// Removes records of former members, and requests to leave whose deadline has passed.
+/// Deletes the records of former members. Also deletes leave requests whose deadline has passed.
 async fn sweep(
     look: &ClusterLook<'_>,
     clocks: &mut Clocks,
@@ -369,7 +369,7 @@ async fn sweep(
     Ok(())
 }
 
-/// Updates the list of the voters' URLs, and the record of each member's key.
+/// Updates the stored list of the voters' URLs, and the stored digest of each member's TLS key.
 async fn keep_books(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     let kept = look.seen.records.endpoints.as_ref().map(|kept| kept.revision);
     let new = look.seen.new_endpoints();
@@ -393,7 +393,7 @@ async fn shorten(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Opens a ticket for the change, and carries the change out.
+/// Opens a ticket, which records the pending change in the store, and then makes the change.
 async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, StoreError> {
     let agent = look.agent;
     if look.at.elapsed() > FRESH {
@@ -439,7 +439,7 @@ async fn go_on(
     Ok(LookOutcome::Acted)
 }
 
-/// Carries out an open ticket, and the tickets that directly follow from it.
+/// Makes the membership change of an open ticket, and any changes that directly follow from it.
 async fn order(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -452,8 +452,8 @@ async fn order(
     Ok(LookOutcome::Acted)
 }
 
-/// Carries out one change, and returns the ticket that follows it. If the result is not certain,
-/// the next check determines the result.
+/// Makes one membership change, and returns the next ticket. If it is unclear whether etcd applied
+/// the change, the controller's next check finds out.
 async fn order_one(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -483,7 +483,7 @@ async fn order_one(
             close(look, ticket, revision, change::DONE, closing).await
         }
         Err(why) => {
-            tracing::debug!(why, "the change may or may not have been made");
+            tracing::debug!(why, "result of the membership change is unknown");
             let pause = if why.contains("not found") { SAME_SECOND } else { FORMING };
             tokio::time::sleep(pause).await;
             Ok(None)
@@ -491,8 +491,8 @@ async fn order_one(
     }
 }
 
-/// Closes a ticket together with all updates that follow from it, in one transaction. Returns the
-/// next ticket.
+/// Closes a ticket and writes the resulting record updates in one transaction. Returns the next
+/// ticket.
 async fn close(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,

@@ -1,5 +1,6 @@
-//! Carries out the plan of [`crate::cluster::leader::space`]. This does not need the controller's
-//! claim: every step can be repeated, and a full store would not accept a claim.
+//! Frees space in etcd, as planned by [`crate::cluster::leader::space`]. The agent does not claim
+//! the controller role first: every step is safe to repeat, and a full store would reject the
+//! claim.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +9,8 @@ use crate::cluster::leader::space::{SpaceHistory, SpacePlan, SpaceUsage, Step, U
 use crate::cluster::shell::Context;
 use crate::cluster::topology::Topology;
 
-/// Checks the space of all members and carries out the plan. Returns whether there was anything to
-/// do.
+/// Checks the database size of all members, and frees space if necessary. Returns whether there was
+/// anything to do.
 pub(super) async fn keep(
     agent: &Context,
     seen: &Topology,

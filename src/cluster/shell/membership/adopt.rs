@@ -1,6 +1,6 @@
-//! Finds or writes the cluster's record in an etcd that has none yet. If agents run this etcd, the
-//! agent that created the cluster is about to write the record. In an external etcd, the first
-//! client writes it.
+//! Handles an etcd that has no cluster record yet. If agents run this etcd, the agent that created
+//! the cluster is about to write the record. In an external etcd, the first agent that connects
+//! writes the record.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::cluster::records::keys::ClusterRecord;
 use crate::cluster::shell::{Context, now_seconds};
 use crate::store::{Change, Compare, Op, Store, Txn};
 
-/// How long to wait for the record from the host that creates the cluster, before this host reports
-/// the record as missing.
+/// How long to wait for the first host to write the cluster record. After this time, the record is
+/// reported as missing.
 const FOUNDING: Duration = Duration::from_millis(500);
 
 /// Waits for the record from the host that creates the cluster. The record did not exist yet at

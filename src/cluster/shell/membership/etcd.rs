@@ -28,8 +28,8 @@ const READY_POLL: Duration = Duration::from_millis(30);
 const LEARNER_POLL: Duration = Duration::from_millis(200);
 const VOTER_POLL: Duration = Duration::from_secs(1);
 
-/// Whether our etcd is a member whose data were removed or replaced. Such an etcd must not start:
-/// it would vote as if it had never seen a write.
+/// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start,
+/// because it would vote as if it had never seen a write.
 pub(crate) fn is_forgetful(agent: &Context) -> bool {
     matches!(agent.folder.identity().phase, Phase::Member | Phase::Leaving)
         && agent.folder.data() != DataOwner::Ours
@@ -59,7 +59,7 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     let identity = agent.folder.identity();
     let sockets = agent.folder.socket_dir();
     std::fs::create_dir_all(&sockets)?;
-    // A child that was killed leaves its socket behind, and etcd would not listen on it again.
+    // Remove the socket that a killed etcd may have left behind, or etcd could not listen.
     drop(std::fs::remove_file(sockets.join("client:0")));
     let data_dir = agent.folder.etcd_dir();
     let arguments = flags::arguments(&Child {
@@ -95,7 +95,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks our etcd for its status. If `after` is set, first waits for the pause of that timing.
+/// Asks the local etcd for its status. If `after` is set, first sleeps for the poll interval that
+/// `after` selects.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,
@@ -113,7 +114,7 @@ pub(crate) fn look(
     })
 }
 
-/// Compares the answer at our URL with the identity in the state directory.
+/// Compares the status of the etcd at this host's URL with the IDs in the state directory.
 pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     let known = agent.folder.identity();
     let fits = |known: Option<u64>, found: u64| known.is_none_or(|k| k == found);
@@ -124,7 +125,7 @@ pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     }
 }
 
-/// Returns the message for an etcd at our URL that is not our child.
+/// Returns the message for the case that an unknown etcd answers at this host's URL.
 pub(crate) fn stranger(agent: &Context) -> String {
     let identity = agent.folder.identity();
     let show = |id: Option<u64>| id.map(show_id).unwrap_or_else(|| "none".into());
@@ -139,8 +140,8 @@ pub(crate) fn use_own(agent: &Context) {
     }
 }
 
-/// Runs when our etcd serves. It stores the IDs of the member, and writes the cluster's records if
-/// this is the first member.
+/// Stores the member's IDs once the local etcd serves clients. The first member of a cluster also
+/// writes the cluster's records.
 pub(crate) async fn accept(
     agent: &Context,
     mode: Mode,
@@ -175,8 +176,8 @@ pub(crate) async fn accept(
     Ok(())
 }
 
-/// Writes the records that other hosts need to join. Only the host that creates the cluster gets
-/// here, and no other host can have written them.
+/// Writes the records that other hosts need to join. Only the host that creates the cluster calls
+/// this function, so no other host can have written the records.
 async fn record_cluster(agent: &Context) {
     let identity = agent.folder.identity();
     let cluster = ClusterRecord {

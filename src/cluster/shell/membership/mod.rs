@@ -32,7 +32,7 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The name claim that the offer to serve was written with.
+    /// The name claim under which this host offered to run etcd.
     claim: Option<NameClaim>,
 }
 
@@ -53,18 +53,18 @@ impl EventWithWords {
 pub(super) struct Tell(mpsc::UnboundedSender<EventWithWords>);
 
 impl Tell {
-    /// No member answers yet.
+    /// Reports that no member answers yet.
     pub(super) fn silent(&self, why: String) {
         self.0.send(EventWithWords::with(Event::Silent, why)).ok();
     }
 
-    /// A member answers, but rejects this host.
+    /// Reports that a member answers but rejects this host.
     pub(super) fn barred(&self, why: String) {
         self.0.send(EventWithWords::with(Event::Barred, why)).ok();
     }
 }
 
-/// Runs the membership while this future is polled.
+/// Runs the membership state machine until this future is dropped.
 pub(super) async fn run(agent: &Arc<Context>, first: Start) {
     let (tell, events) = mpsc::unbounded_channel();
     let identity = agent.folder.identity();
@@ -104,7 +104,7 @@ struct MembershipRunner<'a> {
     agent: &'a Arc<Context>,
     machine: Membership,
     clock: Instant,
-    /// Events that the machine has to process first.
+    /// Events that the state machine must process before it waits for new events.
     happened: VecDeque<EventWithWords>,
     tell: Tell,
     events: mpsc::UnboundedReceiver<EventWithWords>,
@@ -117,18 +117,18 @@ struct MembershipRunner<'a> {
     pace: Option<ProbeTiming>,
     /// The last answer of our etcd.
     probe: Option<MemberStatus>,
-    /// Waits for the next nomination of this host, after the last revision that was read.
+    /// Waits for a nomination of this host that is newer than `revision`.
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// The name claim that our offer was written with, and a future that waits until the claim
-    /// ends.
+    /// `held` is the name claim under which this host offered to run etcd. `lost` completes when
+    /// that claim ends.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }
 
 impl<'a> MembershipRunner<'a> {
-    /// Carries out a command, or starts it.
+    /// Runs a quick command to completion, or starts a slow command in the background.
     fn act(&mut self, command: Command, heard: Option<&str>) {
         let agent = self.agent;
         let work: BoxFuture<'a, EventWithWords> = match command {
@@ -204,7 +204,7 @@ impl<'a> MembershipRunner<'a> {
         self.happened.push_back(outcome(self.agent, result));
     }
 
-    /// Waits for the next event for the machine.
+    /// Waits for the next event for the state machine.
     async fn wait(&mut self) -> EventWithWords {
         self.arm();
         let due = self.machine.until().map(|until| self.clock + until);
@@ -248,7 +248,7 @@ impl<'a> MembershipRunner<'a> {
         }
     }
 
-    /// Starts the futures that the machine waits for, and drops those that it no longer needs.
+    /// Starts the futures that the state machine waits for, and drops all other futures.
     fn arm(&mut self) {
         let agent = self.agent;
         let in_hand = self.machine.in_hand();
@@ -279,7 +279,7 @@ impl<'a> MembershipRunner<'a> {
     }
 }
 
-/// Waits for the future, if there is one.
+/// Waits for the future and clears `of`. Never returns if `of` is `None`.
 pub(super) async fn outcome_of<T>(of: &mut Option<BoxFuture<'_, T>>) -> T {
     let Some(future) = of else { return std::future::pending().await };
     let value = future.await;
@@ -287,7 +287,7 @@ pub(super) async fn outcome_of<T>(of: &mut Option<BoxFuture<'_, T>>) -> T {
     value
 }
 
-/// Waits until a point in time, or for ever.
+/// Waits until `due`. Never returns if `due` is `None`.
 pub(super) async fn until(due: Option<Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due.into()).await,
@@ -322,7 +322,7 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
             let log = agent.folder.path().join("etcd.log");
             Some(format!(
                 "{sentence}{tried}; the data is unchanged; see {}, fix the problem and restart the \
-                 agent; it also retries from time to time",
+                 agent, or wait for its next automatic retry",
                 log.display()
             ))
         }

@@ -1,6 +1,6 @@
-//! Tells the other members the new peer URLs of a member that has moved. A failure is harmless: the
-//! member also works with its old entry, since it connects to the others itself. Learners are left
-//! out, since etcd handles their update wrongly.
+//! Updates the member list when this member's peer URLs have changed. A failure is harmless, since
+//! this member still opens its own connections to the other members. Learners are skipped, since
+//! etcd does not update them correctly.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
@@ -23,8 +23,8 @@ pub(crate) async fn through_others(agent: &Context) {
     }
 }
 
-/// Corrects our entry through our own etcd, once it serves. Returns whether the entry is correct
-/// now.
+/// Corrects this member's peer URLs through the local etcd, which must be serving. Returns whether
+/// the member list is now correct.
 pub(crate) async fn through_own(agent: &Context) -> bool {
     let Some(own) = agent.folder.identity().member else { return true };
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return false };

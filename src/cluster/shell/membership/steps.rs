@@ -1,6 +1,6 @@
 //! Steps of a membership that use the state directory and the store: create a cluster, find one,
-//! offer to serve, follow a nomination, give a member up. The list of members, the token and the
-//! phase are stored before etcd starts.
+//! offer to run etcd, join after a nomination, and give up a member. The list of members, the token
+//! and the phase are stored before etcd starts.
 
 use std::io;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::cluster::shell::{Context, fault, tls};
 use crate::cluster::state_folder::Phase;
 use crate::store::{Batch, Change, Store};
 
-/// The pause before checking again whether another host has done its part.
+/// The pause between two attempts of a step that depends on another host.
 pub(crate) const AGAIN: Duration = Duration::from_millis(500);
 /// How long the claim to this host's name may take before a delay is reported.
 const NAMED: Duration = Duration::from_secs(5);
@@ -54,7 +54,8 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
         let mut asked = std::pin::pin!(settle(agent));
         let answer = tokio::select! {
             answer = &mut asked => answer,
-            // A plain connection finds the cause long before the store gives up.
+            // A plain TCP connection reveals why a seed is unreachable long before the store
+            // request times out.
             why = unreachable(agent) => {
                 tell.silent(why);
                 asked.await
@@ -81,7 +82,7 @@ async fn unreachable(agent: &Context) -> String {
     }
 }
 
-/// The hosts to ask: the seeds, or without seeds the last known endpoints.
+/// Returns the URLs of the seeds, or the last known endpoints if there are no seeds.
 fn known(agent: &Context) -> Vec<Url> {
     if !agent.addresses.seeds.is_empty() {
         return agent.addresses.seeds.clone();
@@ -90,11 +91,11 @@ fn known(agent: &Context) -> Vec<Url> {
     urls.iter().filter_map(|url| Url::parse("--seeds", url, CLIENT_PORT).ok()).collect()
 }
 
-/// Reads which cluster answers, and checks that the state directory belongs to it. If the directory
-/// has no cluster yet, the cluster's IDs, token and timers are stored in it.
+/// Reads the cluster record, and checks that the state directory belongs to that cluster. If the
+/// directory has no cluster yet, the cluster's IDs, token and timers are stored in it.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
-        what: "cannot join a cluster with",
+        what: "cannot join a cluster with the state directory",
         path: agent.folder.path().into(),
         source: std::io::Error::other(why),
     };
@@ -107,7 +108,7 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
         None => adopt::record(agent).await,
     };
     let record = record.ok_or_else(|| {
-        unknown("the etcd of the seeds has no quorate cluster, or none yet".into())
+        unknown("no quorate cluster has been created in the seeds' etcd yet".into())
     })?;
     let cluster = agent.endpoints.expected();
     let identity = agent.folder.identity();
@@ -132,7 +133,8 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Writes the offer to serve. Returns the name claim whose lease the offer shares.
+/// Writes this host's offer to run etcd. The offer uses the lease of the host's name claim, and the
+/// function returns that claim.
 pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
     loop {
@@ -155,7 +157,7 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
                 fault::point("volunteered");
                 return held;
             }
-            // If the claim was lost, the name claim task claims the name again.
+            // Retry. If the name claim was lost, another task renews it in the meantime.
             _ => tokio::time::sleep(AGAIN).await,
         }
     }
@@ -181,7 +183,7 @@ pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<Nom
     }
 }
 
-/// Returns the nomination after these changes, or `None` if the changes do not determine it.
+/// Returns the nomination if the last change in `batch` wrote it, and otherwise `None`.
 fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
     match batch.changes.last()? {
         Change::Put(entry) if entry.key == key => keys::read(&entry.value),
@@ -226,8 +228,8 @@ pub(crate) fn resign(agent: &Context) {
     agent.endpoints.reconnect();
 }
 
-/// Asks for the removal of our member, if there is one. Its data stay until the request is stored,
-/// since a person may still be able to repair them.
+/// Asks the controller to remove this host's member, if it has one. The etcd data is kept until the
+/// request is stored, since an operator may still be able to repair the data.
 pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };

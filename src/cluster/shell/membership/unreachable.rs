@@ -27,7 +27,7 @@ enum ProbeResult {
     Failed(ErrorKind),
 }
 
-/// Returns a clause for each seed, or `None` if one of them can be reached.
+/// Explains for each seed why it is unreachable. Returns `None` if any seed can be reached.
 pub(crate) async fn reasons(seeds: &[Url]) -> Option<String> {
     let found = join_all(seeds.iter().map(connect)).await;
     if seeds.is_empty() || found.contains(&ProbeResult::Open) {
@@ -41,8 +41,8 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     let mut clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
     let refused = || seeds.iter().zip(found).filter(|(_, found)| **found == ProbeResult::Refused);
-    // An agent without a cluster does not listen for clients, and by default an agent listens only
-    // on loopback.
+    // Suggest the two likely causes: a standalone agent does not listen for clients, and by default
+    // an agent listens only on loopback.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         clauses.push(
             "check that the agent there runs with --ideal-cluster-size and --client-urls".into(),
@@ -86,7 +86,7 @@ fn clause(seed: &Url, found: ProbeResult) -> String {
     let url = &seed.text;
     match found {
         ProbeResult::Open => format!("{url} accepts connections"),
-        ProbeResult::NoName => format!("{} of {url} does not resolve on this host", seed.host),
+        ProbeResult::NoName => format!("the name {} in {url} does not resolve", seed.host),
         ProbeResult::Refused => format!("{url} refused the connection"),
         ProbeResult::Silent => format!("{url} does not answer: the host is down or unreachable"),
         ProbeResult::Failed(kind) => format!("cannot connect to {url}: {kind}"),
@@ -106,7 +106,7 @@ mod tests {
         for (seed, found, want) in [
             ("http://h1:2379", ProbeResult::Refused, "--ideal-cluster-size and --client-urls"),
             ("http://10.0.0.1:2379", ProbeResult::Refused, "and --client-urls"),
-            ("http://h1:2379", ProbeResult::NoName, "h1 of http://h1:2379 does not resolve"),
+            ("http://h1:2379", ProbeResult::NoName, "h1 in http://h1:2379 does not resolve"),
             ("http://h1:2379", ProbeResult::Silent, "http://h1:2379 does not answer"),
             ("http://127.0.0.1:2379", ProbeResult::Refused, "refused the connection"),
             ("http://localhost:2379", ProbeResult::Refused, "refused the connection"),

@@ -1,5 +1,5 @@
-//! Recovers a cluster from a lost quorum or from a snapshot, while no agent uses the state
-//! directory. The old data are copied before anything changes.
+//! Recovers a cluster after it lost its quorum, or restores it from a snapshot. No agent may use
+//! the state directory meanwhile. The old data is copied before anything changes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,7 +23,7 @@ mod restore;
 /// How long the other members may take to answer.
 const ASK: Duration = Duration::from_secs(3);
 
-/// The file in the state directory with the result of a recovery by an agent.
+/// The file in the state directory to which an agent writes the result of its recovery.
 const OUTCOME: &str = "recovery.json";
 
 /// Recovers a state directory that no agent uses. It starts its own async runtime.
@@ -60,7 +60,8 @@ pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) 
     }
 }
 
-/// Returns the result of a recovery by the agent of this directory, if it belongs to this request.
+/// Returns the recovery result that the agent wrote to the state directory `path`, or `None` if
+/// there is no result for `request`.
 pub fn outcome(path: &Path, request: &str) -> Option<Outcome> {
     let text = std::fs::read(path.join(OUTCOME)).ok()?;
     let outcome: Outcome = serde_json::from_slice(&text).ok()?;
@@ -114,8 +115,8 @@ async fn lost_quorum(
     Ok(recovery::sentence(&found, &archive.display().to_string()))
 }
 
-/// Returns the members of the cluster. Earlier versions did not store them in the state directory.
-/// In that case, this starts etcd on the data and asks it for the list.
+/// Returns the members of the cluster from the state directory. Earlier quorate versions did not
+/// store the list there. If the list is missing, this function starts etcd on the data and asks it.
 async fn members(
     folder: &StateFolder,
     etcd: &process::Program,
@@ -184,7 +185,7 @@ async fn survey(
     })
 }
 
-/// Copies the data, and returns the path of the copy.
+/// Copies the etcd data to `archive/`, and returns the path of the copy.
 fn set_aside(folder: &StateFolder) -> std::io::Result<PathBuf> {
     let at = folder.path().join("archive").join(format!("{:012}-before-recover", now_seconds()));
     copy(&folder.etcd_dir(), &at)?;

@@ -8,7 +8,8 @@ use crate::cluster::records::keys::{ClusterRecord, PerHost};
 use crate::store::etcd::{Endpoints, EtcdStore};
 use crate::store::{Op, Store, Txn};
 
-/// Writes the records. A recovery from a snapshot passes the UUID and the token of the new cluster.
+/// Updates the records. After a restore from a snapshot, `other` holds the UUID and the token of
+/// the new cluster.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,
@@ -27,8 +28,8 @@ pub(crate) async fn renew(
         let found = store.range(&prefix).await.map_err(|why| why.to_string())?;
         then.extend(found.entries.into_iter().map(|entry| Op::Delete { key: entry.key }));
     }
-    // Several transactions are safe, since no other process writes here. If one fails, the next
-    // attempt repeats them all.
+    // Splitting the writes into several transactions is safe, since no other process uses this
+    // etcd. If a transaction fails, the next recovery repeats all writes.
     for some in then.chunks(crate::cluster::leader::writes::SWEEP) {
         let txn = Txn { when: Vec::new(), then: some.to_vec() };
         store.txn(txn).await.map_err(|why| why.to_string())?;
@@ -36,7 +37,8 @@ pub(crate) async fn renew(
     Ok(())
 }
 
-/// The records of former members. Name claims are among them, since their hosts may never return.
+/// The key prefixes that a recovery deletes. They include the name claims, since the hosts of the
+/// old cluster may never return.
 fn gone() -> Vec<String> {
     let mut prefixes =
         vec![keys::controller(), keys::change(), keys::decision(), keys::endpoints()];

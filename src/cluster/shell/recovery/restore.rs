@@ -1,6 +1,6 @@
-//! Creates a new cluster with the data of a snapshot, or of a member without a vote. The cluster
-//! gets a new UUID and token, so members of the old cluster can never connect. A restore is
-//! rejected while the old cluster has a leader that answers.
+//! Creates a new cluster with the data of a snapshot, or of a learner. The cluster gets a new UUID
+//! and token, so members of the old cluster can never connect. A restore is rejected while the old
+//! cluster has a leader that answers.
 
 use std::path::{Path, PathBuf};
 
@@ -39,8 +39,8 @@ pub(super) async fn run(
 /// The next step for the other hosts.
 pub(super) const REJOIN: &str = "on other hosts of the old cluster, run `quorate cluster rejoin`";
 
-/// Creates a new cluster from the data of a member without a vote. etcd itself cannot make such a
-/// member the only voter. Returns the UUID of the new cluster.
+/// Creates a new cluster from the data of a learner, since etcd itself cannot make a learner the
+/// only voter. Returns the UUID of the new cluster.
 pub(super) async fn from_own_data(
     folder: &StateFolder,
     etcd: &process::Program,
@@ -49,7 +49,7 @@ pub(super) async fn from_own_data(
     let identity = folder.identity();
     let member = identity.member.ok_or("the state directory contains no member ID".to_owned())?;
     let end = folder.end_of_log().unwrap_or_default();
-    // When etcd starts, it copies the entries that are only in its log to the database.
+    // Start etcd once, so that it applies the rest of its write-ahead log to the database.
     let private = Private::start(folder, etcd, &[]).await?;
     let replayed = private.replays(member, end.index).await;
     private.end().await;
@@ -121,7 +121,7 @@ async fn alive(folder: &StateFolder) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs etcd's own program, which creates a data directory from the snapshot.
+/// Runs `etcdutl` or `etcdctl` to create a data directory from the snapshot.
 async fn unpack(
     folder: &StateFolder,
     etcd: &process::Program,

@@ -81,9 +81,9 @@ impl Operator {
     }
 }
 
-/// Returns the keys that a host had certificates for, and whether it ever was a member. A host can
-/// claim the keys of other hosts as its own, so this leaves out keys that are known to belong to
-/// other hosts.
+/// Returns the digests of the keys in a host's certificates, and whether the host was ever a
+/// member. Keys that are known to belong to other hosts are left out, because a host could falsely
+/// report them as its own.
 async fn keys_of(agent: &Context, host: &str) -> Result<(BTreeSet<String>, bool), StoreError> {
     let prefixes =
         [PerHost::Issued.all(), PerHost::Host.of(host), keys::members(), keys::histories()];

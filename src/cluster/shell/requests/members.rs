@@ -17,7 +17,7 @@ use crate::store::{Op, Store, Txn};
 
 const ENDING: &str = "the agent is already stopping";
 
-/// A host leaves, and its agent ends as after Ctrl-C.
+/// Asks a host to leave the cluster. Its agent then exits, as it does after Ctrl-C.
 pub(super) async fn leave(agent: &Context, host: Option<&str>, dry: bool) -> Served {
     let known = context(agent).await?;
     let host = host.unwrap_or(&agent.host);
@@ -28,7 +28,7 @@ pub(super) async fn leave(agent: &Context, host: Option<&str>, dry: bool) -> Ser
     Ok(planned(host, permitted, !dry))
 }
 
-/// The agent of a host restarts.
+/// Asks the agent of a host to restart.
 pub(super) async fn restart(agent: &Context, host: &str) -> Served {
     if host == agent.host {
         let sent = agent.orders.try_send(AgentOrder::Restart);
@@ -37,11 +37,11 @@ pub(super) async fn restart(agent: &Context, host: &str) -> Served {
         let known = context(agent).await?;
         order(agent, &known, host, AgentOrder::Restart).await.map_err(Answer::Failed)?;
     }
-    Ok(Answer::Said(format!("{host} restarts")))
+    Ok(Answer::Said(format!("{host} is restarting")))
 }
 
-/// Sends an order to the agent of a host. The local agent receives it directly, and any other agent
-/// through a key in the store.
+/// Sends a command to the agent of a host. The local agent receives the command directly. Other
+/// agents receive it through a key in the store.
 async fn order(
     agent: &Context,
     known: &RequestContext,
@@ -59,15 +59,15 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // If the write was repeated and rejected, the agent has ended since the first attempt, as
-        // requested.
+        // A rejected retry counts as success: the agent has exited since the first attempt, as the
+        // command requested.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),
     }
 }
 
-/// The controller removes a member.
+/// Asks the controller to remove a member.
 pub(super) async fn remove(agent: &Context, host: &str, force: bool, dry: bool) -> Served {
     let known = context(agent).await?;
     let mut permitted = permit::remove(&known, host, force).map_err(Answer::Refused)?;
@@ -125,7 +125,7 @@ pub(super) async fn move_leader(agent: &Context, host: &str) -> Served {
     }
 }
 
-/// Returns the leader, as the first member that answers knows it.
+/// Asks the members in turn for the leader's ID, and returns the first usable answer.
 async fn leader(agent: &Context) -> Option<u64> {
     for url in agent.endpoints.urls() {
         let leader = agent.rpc.probe(&url).await.map(|probe| probe.leader);

@@ -24,13 +24,14 @@ mod members;
 mod recover;
 mod size;
 
-/// How many requests are answered at the same time: each may ask all members and the store.
+/// The maximum number of concurrent requests. It is low because each request may query all members
+/// and the store.
 const AT_ONCE: usize = 4;
-/// How long the store may take. The limit is short, since a status report must also work without a
-/// quorum.
+/// The time limit for a read from the store. The limit is short, since a status report must also
+/// work without a quorum.
 const READ: Duration = Duration::from_secs(2);
-/// How many times to look for the controller's explanation, and the pause in between: after an
-/// election, the new controller needs a moment.
+/// How many times to read the controller's explanation, and the pause between reads. After an
+/// election, the new controller needs a moment to write its explanation.
 const LOOKS: usize = 12;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -38,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 const FOREIGN: &str = "quorate does not manage the members of this external etcd cluster; change \
     them with `etcdctl member`";
 
-/// Answers requests while the membership exists.
+/// Answers cluster requests until the agent stops.
 #[derive(Clone)]
 pub struct Operator {
     pub(super) agent: Weak<Context>,
@@ -66,7 +67,7 @@ impl Operator {
         let Some(agent) = self.agent.upgrade() else {
             return Answer::Failed("the agent is stopping".into());
         };
-        // How to reach the store does not depend on the state of the cluster.
+        // Refresh the cluster status first, except for `StoreAccess`, which does not use it.
         if request != Request::StoreAccess {
             topology::status::refresh(&agent).await;
         }
@@ -110,13 +111,15 @@ async fn serve(agent: &Context, request: &Request) -> Served {
     }
 }
 
-/// Reads the records for requests. Returns `None` if the store does not answer in time.
+/// Reads the cluster records that are needed to answer a request. Returns `None` if the store does
+/// not answer in time.
 async fn records(agent: &Context) -> Option<Records> {
     topology::records(&agent.store, &Records::for_requests(), READ).await.ok()
 }
 
-/// Reads the data for checking a change. If the store answers, there is a quorum. If the controller
-/// reported no quorum, it made its check during an election, and will soon write a new explanation.
+/// Reads the cluster state against which a requested change is checked. If the controller's
+/// explanation reports no quorum although the store answers, the explanation dates from an
+/// election. The function then waits briefly for a newer explanation.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {
@@ -128,8 +131,8 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
         {
             return Ok(RequestContext { seen: explanation.seen, records });
         }
-        // The host that creates a cluster writes `cluster` and `size` together. A client of an
-        // external etcd writes only `cluster`.
+        // Detect an external etcd by the missing `size` record. The host that creates a cluster
+        // writes `cluster` and `size` together. A client of an external etcd writes only `cluster`.
         if records.cluster.is_some() && records.size.is_none() {
             return Err(Answer::Refused(FOREIGN.into()));
         }
@@ -186,14 +189,14 @@ async fn token(
     Ok(Answer::Token(made))
 }
 
-/// `quorate cluster history`: the changes of members that the store still has, the oldest first.
+/// `quorate cluster history`: lists the stored membership changes, oldest first.
 async fn history(agent: &Context) -> Served {
     let found = agent.store.range(&keys::histories()).await;
     let found = found.map_err(|error| Answer::Failed(error.to_string()))?;
     Ok(Answer::History(found.entries.iter().filter_map(|one| keys::read(&one.value)).collect()))
 }
 
-/// `quorate cluster authority`: one step of a change of the CA.
+/// `quorate cluster authority`: runs one step of replacing the CA.
 async fn authority(agent: &Context, step: Step) -> Served {
     tls::succession::step(agent, step).await.map(Answer::Authority).map_err(Answer::Refused)
 }

@@ -1,5 +1,6 @@
-//! `quorate cluster recover` on a host whose agent runs: the agent ends, recovers its state
-//! directory and starts again. A recovery that would fail is rejected before the agent ends.
+//! `quorate cluster recover` on a host with a running agent. The agent stops, recovers its state
+//! directory and starts again. If the recovery is certain to fail, the agent rejects it without
+//! stopping.
 
 use super::Served;
 use crate::cluster::recovery;
@@ -10,7 +11,7 @@ use crate::cluster::shell::{AgentOrder, Context, topology};
 use crate::cluster::topology::MemberStatus;
 use crate::cluster::topology::status::Role;
 
-/// Orders the recovery, or returns why it is not possible.
+/// Tells the agent to run the recovery, or returns why a recovery is not possible.
 pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) -> Served {
     let recovery = match recovery {
         Recovery::LostQuorum { from, peer, addresses_changed } => {

@@ -25,7 +25,9 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
     let mut notes: Vec<String> = even.into_iter().chain(plan::short(&seen)).collect();
     if plan.to > usize::from(n) {
         let stay = counted(plan.to, "voter");
-        notes.push(format!("the cluster keeps {stay}: fewer are not allowed, or not safe now"));
+        notes.push(format!(
+            "the cluster keeps {stay}: a smaller size is not allowed, or not yet safe"
+        ));
     }
     let planned = Planned {
         wanted: Some(n),
@@ -56,8 +58,8 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
     }
 }
 
-/// Whether the record exists although the write was rejected. Then an earlier attempt succeeded,
-/// and its answer was lost.
+/// Whether the store contains exactly this record. If it does after a rejected retry, the first
+/// attempt succeeded and its response was lost.
 async fn is_written(agent: &Context, record: &SizeRecord) -> bool {
     let now = agent.store.range(&keys::size()).await.ok();
     let entry = now.and_then(|now| now.entries.into_iter().find(|one| one.key == keys::size()));

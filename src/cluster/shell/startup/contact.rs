@@ -1,5 +1,5 @@
-//! Asks all known members once, before the start is decided. A seed that is the peer port of a
-//! member is rejected.
+//! Contacts all known members once, before the agent decides how to start. Rejects a seed URL that
+//! points to a member's peer port.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -15,13 +15,12 @@ use crate::cluster::shell::{state_folder, tls};
 use crate::cluster::startup::{Contact, Listed};
 use crate::cluster::state_folder::StateIdentity;
 
-/// How long a member with data waits for an answer. Members without a quorum accept connections,
-/// but may not answer before this member runs. The time is long enough for a cluster that has a
-/// quorum, even on a slow network. This matters for a cloned member, which must find the cluster
-/// before it starts etcd.
+/// How long a restarting member waits for the other members to answer. The wait is short, because
+/// members without a quorum may not answer until this member runs. It is still long enough to reach
+/// a healthy cluster on a slow network, which a cloned member must do before it starts etcd.
 const COLD: Duration = Duration::from_millis(700);
 
-/// Returns all hosts that may know the cluster: those that answered last time, then the seeds.
+/// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
 pub(crate) fn remembered(folder: &state_folder::StateFolder, addresses: &Addresses) -> Vec<String> {
     let mut urls = folder.remembered_endpoints();
     urls.extend(addresses.seeds.iter().map(|s| s.text.clone()));
@@ -31,7 +30,8 @@ pub(crate) fn remembered(folder: &state_folder::StateFolder, addresses: &Address
     urls
 }
 
-/// The answers of the known hosts, and the other cluster to name in an error.
+/// The result of contacting the known hosts. If a host belongs to another cluster, `stranger` holds
+/// its URL and cluster ID.
 pub(crate) struct Contacted {
     pub(crate) answer: Contact,
     pub(crate) stranger: Option<(String, u64)>,
@@ -40,9 +40,9 @@ pub(crate) struct Contacted {
     pub(crate) led: bool,
 }
 
-/// Rejects seeds that can never accept this host, gets a certificate for it, and asks all known
-/// hosts. A `cold` member, which has data, starts even if no host answers: the others may be
-/// waiting for it.
+/// Rejects seeds that can never accept this host, gets this host's certificate, and contacts all
+/// known hosts. `cold` means that this host is a member that restarts with its data. Such a member
+/// waits only briefly, because the other members may need it for a quorum.
 pub(crate) async fn make(
     rpc: &Rpc,
     known: &[String],
@@ -67,7 +67,8 @@ pub(crate) async fn make(
         examined?;
     }
     match contact? {
-        // Data are archived only after every host has had the time to answer.
+        // This member is not listed, so its data would be archived. Ask again first, and give every
+        // host enough time to answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }
@@ -106,8 +107,8 @@ async fn contact(
         let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
-            // A host that is cut off returns the last list that it knows. This list may be older
-            // than our member.
+            // Ignore this answer: a host without a leader may return a list from before this member
+            // joined.
             continue;
         }
         // If any list contains our member, try to start it: etcd itself knows whether the member
@@ -120,7 +121,8 @@ async fn contact(
 }
 
 /// Rejects a seed that is a peer port. A peer port answers clients too, so only the list of members
-/// shows the difference. The seed may be a name while the members advertise addresses.
+/// shows the difference. The seed's name is resolved first, since the members may advertise IP
+/// addresses.
 async fn peer_port(seed: &Url, members: &[Member]) -> Result<(), StartError> {
     let looked_up = tokio::net::lookup_host((seed.host.as_str(), seed.port)).await;
     let addresses: Vec<SocketAddr> = looked_up.map(Iterator::collect).unwrap_or_default();

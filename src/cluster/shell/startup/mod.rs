@@ -1,5 +1,5 @@
-//! Starts the membership. Everything that can fail comes first; then the tasks begin. etcd's data
-//! stay untouched.
+//! Starts this host's membership in the cluster. All checks run before the first task starts, and
+//! they do not change etcd's data.
 
 mod contact;
 mod options;
@@ -34,14 +34,15 @@ use crate::store::etcd::{Endpoints, EtcdStore};
 
 /// How long the start waits for the name claim, if other members answer.
 const CLAIM: Duration = Duration::from_secs(2);
-/// If a task ends after the agent has run this long, the agent restarts instead of exiting, since
-/// such a failure is rare.
+/// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
+/// the agent exits, since the failure would probably recur.
 const SETTLED: Duration = Duration::from_secs(60);
-/// How many orders can be queued. Each order ends the agent, so a second order is rejected.
+/// How many commands to the agent can be queued. Each command stops the agent, so a second command
+/// is rejected.
 const ORDERS: usize = 1;
 
-/// Starts the membership. It returns after all checks of the start. The cluster may still be
-/// forming then.
+/// Starts the membership. Returns when all startup checks have passed, even if the cluster is still
+/// forming.
 ///
 /// # Errors
 /// One sentence each; see [`StartError`].
@@ -59,8 +60,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // Other hosts wait for the host that creates the cluster, and for members that restart, so
-    // these hosts hurry. A host that only offers to serve need not hurry.
+    // Run the etcd version check at normal priority if other hosts wait for this host, that is, if
+    // it creates the cluster or restarts as a member. A new host checks at low priority.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -93,14 +94,14 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         (server, listen) = (Server::Nowhere(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
-    tracing::debug!(?facts, ?first, "start decided");
+    tracing::debug!(?facts, ?first, "startup action chosen");
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
         Start::Found | Start::FoundAgain => tls.found()?,
         _ => tls.needs_token()?,
     }
-    // This host was a member in an earlier run, but is not one now.
+    // This host is not a member now, but may have been one in an earlier run.
     let former = first == Start::Seek && identity.phase == Phase::None;
 
     let ours = !config.flags.no_server;
@@ -120,7 +121,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     Ok(run(agent, first, ordered))
 }
 
-/// Writes the results of the start to the state directory.
+/// Writes the identity and the certificates to the state directory.
 fn store(agent: &Context) -> Result<(), StartError> {
     agent.folder.keep()?;
     let path = agent.folder.path().to_owned();
@@ -143,11 +144,11 @@ fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<
 
 /// Whether this host can run etcd.
 enum Server {
-    /// It can run etcd.
+    /// The host can run this etcd program.
     Etcd(process::Program),
-    /// `--no-server` forbids it.
+    /// `--no-server` forbids running etcd.
     Never,
-    /// It has no etcd program that it can use. The text says why.
+    /// The host has no usable etcd program. The string says why.
     Nowhere(String),
 }
 
@@ -161,8 +162,9 @@ impl Server {
         }
     }
 
-    /// Returns a reason if this etcd is too new for the data that the previous etcd wrote. An older
-    /// etcd is checked elsewhere: it may be used as long as another member has its version.
+    /// Returns a reason if this etcd is too new for the data that the previous etcd wrote.
+    /// Downgrades are not checked here. They are allowed while another member runs the older
+    /// version.
     fn cannot_follow(&self, folder: &state_folder::StateFolder) -> Option<String> {
         let last = Version::parse(&folder.identity().etcd?)?;
         let Server::Etcd(program) = self else { return None };
@@ -176,8 +178,8 @@ impl Server {
     }
 }
 
-/// Finds the etcd program. Without one, the host is a client. It is an error if a named program is
-/// missing or too old.
+/// Finds the etcd program. A host without etcd runs as a client. Fails if the user specified a
+/// program that is missing or too old.
 async fn server(config: &Config, hurry: bool) -> Result<Server, StartError> {
     if config.flags.no_server {
         return Ok(Server::Never);
@@ -213,7 +215,7 @@ async fn listen(addresses: &Addresses, join: Option<u16>) -> Result<Listen, Star
     })
 }
 
-/// etcd cannot listen on names, so this resolves them.
+/// Resolves the host names in `urls`, since etcd can listen only on IP addresses.
 async fn resolve(urls: &[Url], tls: bool) -> Result<Vec<String>, StartError> {
     let mut found: Vec<SocketAddr> = Vec::new();
     for url in urls {
@@ -263,7 +265,7 @@ fn refuse(
     }
 }
 
-/// Connections, certificates and orders of an agent.
+/// The connections, the certificates and the command channel of an agent.
 type StartContext = (Arc<Endpoints>, Rpc, tls::Credentials, mpsc::Sender<AgentOrder>);
 
 fn agent(
@@ -277,9 +279,8 @@ fn agent(
     let system = |what, source| StartError::Io { what, path: folder.path().into(), source };
     let starter = match &config.child_program {
         Some(path) => path.clone(),
-        None => {
-            std::env::current_exe().map_err(|e| system("cannot find the quorate program for", e))?
-        }
+        None => std::env::current_exe()
+            .map_err(|e| system("cannot find the quorate program for the agent in", e))?,
     };
     let spawner = process::Spawner::start().map_err(|e| system("cannot start a thread for", e))?;
     let (program, missing) = match server {
@@ -291,8 +292,8 @@ fn agent(
     let mut status = ClusterStatus::new(Role::Starting, &identity.instance);
     status.etcd = program.as_ref().map(|e| e.version.to_string());
     let own_url = reached_here(&listen);
-    // Our own etcd is reached at the address where it listens, but its certificate has the
-    // advertised address.
+    // The agent connects to the listen address of the local etcd, but the certificate names the
+    // advertised address. So verify the certificate against the advertised address.
     if let Some(url) = addresses.client.first().and_then(|url| Url::parse("", url, 1).ok()) {
         tls.access.set_alias(&own_url, &url.host);
     }
@@ -371,8 +372,9 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
     ClusterHandle { store, status, state, operator, orders, stop, task }
 }
 
-/// Runs the tasks until a stop is requested, and then stops. If a task ends by itself, the agent
-/// restarts. An agent that has just started exits instead, since the task would fail again.
+/// Runs the tasks until a stop is requested, and then shuts the membership down. If a task ends
+/// unexpectedly, the agent restarts. An agent that has just started exits instead, since the task
+/// would fail again.
 async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
     let began = Instant::now();
     let (mut loops, mut deciding, mut keeping) = begin(&agent, first);
@@ -388,7 +390,8 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
         if agent.orders.try_send(order).is_err() {
             tracing::info!("the agent is already stopping");
         }
-        // If the handle is dropped, no stop can be requested any more, and this task is aborted.
+        // The error can be ignored. It means that the `ClusterHandle` was dropped, which also
+        // aborts this task.
         drop(wish.wait_for(Option::is_some).await);
     }
     keeping.end().await;
@@ -396,10 +399,10 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
     loops.end().await;
 }
 
-/// Starts all tasks of the membership, in three groups. The first group ends last. The second one
-/// changes members and claims the name. It ends before the name claim is released, since it would
-/// claim the name again. The third one runs our member, and ends
-/// first.
+/// Starts all tasks of the membership, and returns them as `(loops, deciding, keeping)`. At
+/// shutdown, `keeping`, which runs the local member, ends first. `deciding` runs the controller and
+/// holds the name claim. It must end before the claim is released, or it would claim the name
+/// again. `loops` ends last.
 fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
     let (mut loops, mut deciding, mut keeping) =
         (Tasks::default(), Tasks::default(), Tasks::default());

@@ -1,4 +1,4 @@
-//! The cluster options of a start as text, for the state directory to remember.
+//! Formats the agent's cluster options as text, which is stored in the state directory.
 
 use crate::cluster::records::timers::Timers;
 use crate::cluster::shell::ClusterSettings;

@@ -16,9 +16,9 @@ const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Rejects addresses that are in use or do not belong to this host. If no process is visible for a
-/// port, this waits for a while. An etcd of an earlier agent may just be ending, after its state
-/// directory was erased.
+/// Rejects addresses that are in use or do not belong to this host. If a port is in use but has no
+/// visible owner, the check waits up to [`ENDING`], because the etcd of an earlier agent may still
+/// be exiting.
 pub(crate) async fn are_free(listen: &Listen) -> Result<(), StartError> {
     let deadline = Instant::now() + ENDING;
     loop {
@@ -54,7 +54,7 @@ fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
     Err(taken(at, flag, owner(at), other_user(at)))
 }
 
-/// Returns the error for a port in use. Without the right to inspect other users' processes, the
+/// Returns the error for a port in use. If the agent may not inspect other users' processes, the
 /// error names only the user.
 fn taken(
     at: SocketAddr,
@@ -68,11 +68,11 @@ fn taken(
         (None, Some(user)) => format!(" by a process of the user {user}"),
         (None, None) => String::new(),
     };
-    // Debian's service runs as a user of the same name.
+    // If the process is not visible, use the user name: Debian's `etcd` service runs as `etcd`.
     let service = owner.map_or(user, |owner| owner.service);
     let advice = match service {
         Some(service) if service == "etcd" => {
-            "; Debian's etcd package starts it: run `systemctl disable --now etcd`"
+            "; Debian's etcd package starts this process: run `systemctl disable --now etcd`"
         }
         _ => "",
     };
@@ -104,7 +104,7 @@ fn tables() -> impl Iterator<Item = String> {
     ["/proc/net/tcp", "/proc/net/tcp6"].iter().filter_map(|table| fs::read_to_string(table).ok())
 }
 
-/// Returns the user that listens on the port, if it is not the agent's own.
+/// Returns the user whose process listens on the port, unless the agent runs as the same user.
 fn other_user(at: SocketAddr) -> Option<String> {
     let users = tables().flat_map(|table| {
         listeners(&table, at.port()).iter().map(|row| row.user).collect::<Vec<_>>()
@@ -115,7 +115,7 @@ fn other_user(at: SocketAddr) -> Option<String> {
     Some(known.map_or_else(|| other.to_string(), |user| user.name))
 }
 
-/// Returns the process that listens on the port, or `None` if the system does not show it to us.
+/// Returns the process that listens on the port, or `None` if the agent cannot see that process.
 fn owner(at: SocketAddr) -> Option<Owner> {
     let sockets: Vec<String> = tables()
         .flat_map(|table| {
@@ -159,7 +159,7 @@ struct Listener<'a> {
     user: Option<u32>,
 }
 
-/// Returns the sockets in a table of the kernel that listen on a port.
+/// Returns the sockets that listen on `port`. `table` has the format of `/proc/net/tcp`.
 fn listeners(table: &str, port: u16) -> Vec<Listener<'_>> {
     const LISTENING: &str = "0A";
     let wanted = format!(":{port:04X}");
@@ -175,7 +175,7 @@ fn listeners(table: &str, port: u16) -> Vec<Listener<'_>> {
     .collect()
 }
 
-/// Returns the system service in the list of a process's control groups.
+/// Extracts the name of the systemd service from the content of `/proc/PID/cgroup`.
 fn service(groups: &str) -> Option<&str> {
     let last = groups.lines().filter_map(|line| line.rsplit('/').next());
     last.filter_map(|name| name.strip_suffix(".service")).next()
@@ -232,8 +232,8 @@ mod tests {
                 owner(Some("etcd")),
                 user("etcd"),
                 "port 2379 on 127.0.0.1 is taken by etcd (pid 401, system service etcd); free it \
-                 or choose another with --client-urls; Debian's etcd package starts it: run \
-                 `systemctl disable --now etcd`",
+                 or choose another with --client-urls; Debian's etcd package starts this process: \
+                 run `systemctl disable --now etcd`",
             ),
             (
                 owner(None),
@@ -245,7 +245,7 @@ mod tests {
                 None,
                 user("etcd"),
                 "port 2379 on 127.0.0.1 is taken by a process of the user etcd; free it or choose \
-                 another with --client-urls; Debian's etcd package starts it: run \
+                 another with --client-urls; Debian's etcd package starts this process: run \
                  `systemctl disable --now etcd`",
             ),
             (

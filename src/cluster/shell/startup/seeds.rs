@@ -1,5 +1,5 @@
-//! Finds the seeds that are this host itself under another name, so that all hosts can have the
-//! same list of seeds. A name that does not resolve counts as another host, which may start later.
+//! Finds the seeds that refer to this host itself, so that all hosts can use the same list of
+//! seeds. A name that does not resolve counts as another host, which may start later.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::cluster::address::{Addresses, Url};
 use crate::ident::HostName;
 
-/// How long a name lookup may take, since it delays the start.
+/// The time limit for a name lookup. It is short because lookups delay the agent's start.
 const LOOKUP: Duration = Duration::from_secs(2);
 
 /// Debian maps a host's own name to this address, regardless of the host's real address. No other
@@ -22,8 +22,8 @@ const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 pub(crate) struct Names(Vec<String>);
 
 impl Names {
-    /// Collects the host's name, and the names in its client URLs. It ignores the machine's name: a
-    /// cloned machine may still have the name of the seed.
+    /// Collects this host's quorate name and the names in its client URLs. The system's host name
+    /// is ignored, because a machine that was cloned from a seed may still have the seed's name.
     pub(crate) fn new(host: &HostName, addresses: &Addresses) -> Names {
         let advertised = addresses.client.iter().filter_map(|url| Url::parse("", url, 1).ok());
         let urls = addresses.listen_client.iter().cloned().chain(advertised).map(|url| url.host);
@@ -46,7 +46,7 @@ pub(crate) struct Sorted {
     pub(crate) mistaken: Vec<Url>,
 }
 
-/// Leaves out the seeds at which this host itself will listen.
+/// Groups the seeds, and drops those that point to this host's own listen addresses.
 pub(crate) async fn sort(seeds: Vec<Url>, listen: &[SocketAddr], names: &Names) -> Sorted {
     let found = join_all(seeds.iter().map(addresses)).await;
     let mut sorted = Sorted::default();

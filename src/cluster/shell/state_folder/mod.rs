@@ -23,15 +23,13 @@ use crate::cluster::topology::last_members;
 use crate::cluster::topology::last_members::KnownMember;
 use crate::ident::HostName;
 
-/// How many automatically archived data directories are kept.
+/// How many automatic archives of etcd's data are kept.
 const ARCHIVES_KEPT: usize = 3;
 
-/// The reason in the name of an archive that a person asked for. The agent never removes such an
-/// archive.
+/// The name suffix of the archive that a restore creates. The agent never removes such an archive.
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
-/// The files that agents keep in a state directory, and those that a file system may have in its
-/// root.
+/// The entries that a state directory may contain: the agent's own files, and `lost+found`.
 const KNOWN: [&str; 24] = [
     "agent.sock",
     "archive",
@@ -59,7 +57,7 @@ const KNOWN: [&str; 24] = [
     "tls",
 ];
 
-/// A state directory that this process has locked, as long as this value lives.
+/// A state directory, which stays locked until this value is dropped.
 #[derive(Debug)]
 pub struct StateFolder {
     identity: Mutex<StateIdentity>,
@@ -76,7 +74,7 @@ struct Taken {
     before: Option<Vec<u8>>,
     /// The directories that were created, innermost first.
     made: Vec<PathBuf>,
-    /// All checks of the start have passed, so changes are permanent.
+    /// All startup checks have passed, so changes are permanent.
     kept: AtomicBool,
 }
 
@@ -110,7 +108,7 @@ impl Taken {
     }
 }
 
-/// Opens and locks the directory. Nothing is stored in it before [`StateFolder::keep`].
+/// Opens and locks the directory. Changes become permanent only with [`StateFolder::keep`].
 ///
 /// # Errors
 /// The directory is in use, belongs to another host, is damaged, or cannot be written.
@@ -146,8 +144,8 @@ impl StateFolder {
         self.keep_unless(|_, _| false)
     }
 
-    /// [`StateFolder::keep`] for a standalone agent. It does not write the identity if the file is
-    /// unchanged, since no other host relies on it.
+    /// [`StateFolder::keep`] for a standalone agent. It skips the write and the fsync if
+    /// `identity.json` is unchanged. That is safe because no other host relies on the file.
     ///
     /// # Errors
     /// The directory or the identity cannot be written.
@@ -167,7 +165,7 @@ impl StateFolder {
         Ok(())
     }
 
-    /// Records whether somebody chose the host's name.
+    /// Records whether the user chose the host name explicitly.
     ///
     /// # Errors
     /// The identity cannot be written.
@@ -176,7 +174,7 @@ impl StateFolder {
         noted.map(drop).map_err(io_error("cannot write", &self.identity_file()))
     }
 
-    /// Records the cluster options of this start.
+    /// Records the cluster options that the agent was started with.
     ///
     /// # Errors
     /// The identity cannot be written.
@@ -186,8 +184,8 @@ impl StateFolder {
     }
 
     /// Rejects a standalone agent if the directory belongs to a member or client of a cluster. Such
-    /// an agent would see no exports of other hosts, and would treat the files collected from those
-    /// hosts as foreign.
+    /// an agent would see no exports of other hosts, and would no longer recognise the files that
+    /// it collected from those hosts.
     ///
     /// # Errors
     /// The directory belongs to a cluster.
@@ -200,8 +198,8 @@ impl StateFolder {
         Err(StartError::OfCluster { folder: self.path().into(), options })
     }
 
-    /// Distinguishes this directory from a copy of it, by the inode number of the lock file. The
-    /// text is empty if the number cannot be read.
+    /// Returns the inode number of the lock file, which distinguishes this directory from a copy.
+    /// Returns an empty string if the number cannot be read.
     pub fn place(&self) -> String {
         self.taken.lock.metadata().map(|file| file.ino().to_string()).unwrap_or_default()
     }
@@ -211,7 +209,7 @@ impl StateFolder {
         self.path().join("etcd")
     }
 
-    /// The working directory of the child, for its sockets.
+    /// The working directory of etcd, where it creates its sockets.
     pub fn socket_dir(&self) -> PathBuf {
         self.path().join("sock")
     }
@@ -242,7 +240,7 @@ impl StateFolder {
     pub fn data(&self) -> DataOwner {
         let newest = match self.newest_log() {
             None => return DataOwner::None,
-            // Unreadable data count as ours, which leaves the check to etcd.
+            // Assume that unreadable data belongs to this member. etcd checks it at startup.
             Some(Err(_)) => return DataOwner::Ours,
             Some(Ok(newest)) => newest,
         };
@@ -259,8 +257,8 @@ impl StateFolder {
         }
     }
 
-    /// Archives etcd's data, so that a person can inspect them. It removes the oldest of the
-    /// archives that an agent made by itself.
+    /// Moves etcd's data to `archive/`, where an operator can inspect it. Removes the oldest
+    /// automatic archives if there are too many.
     ///
     /// # Errors
     /// A file system operation failed.
@@ -314,12 +312,12 @@ impl StateFolder {
         write_atomically(&self.path().join("members.json"), &last_members::render(members))
     }
 
-    /// Returns the end of etcd's newest log, or `None` if there is no readable one.
+    /// Returns the last position in etcd's write-ahead log, or `None` if it cannot be read.
     pub fn end_of_log(&self) -> Option<wal::WalEnd> {
         wal::end(&fs::read(self.newest_log()?.ok()?).ok()?)
     }
 
-    /// Returns the path of etcd's newest log.
+    /// Returns the path of the newest file of etcd's write-ahead log.
     fn newest_log(&self) -> Option<io::Result<PathBuf>> {
         let entries = match fs::read_dir(self.etcd_dir().join("member/wal")) {
             Ok(entries) => entries,
@@ -339,8 +337,8 @@ impl StateFolder {
     }
 }
 
-/// Whether an agent made this archive by itself. Archives that a person asked for have no fraction
-/// of a second in their names.
+/// Whether the agent created this archive automatically. Archives that result from a user's command
+/// end in `before-restore`, or have a timestamp in whole seconds.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -350,8 +348,8 @@ fn is_automatic(archive: &Path) -> bool {
     })
 }
 
-/// Rejects a directory that is in use for something else, since an agent makes its directory
-/// private.
+/// Rejects a directory that is used for something else, since the agent would make it inaccessible
+/// to other users.
 fn refuse_other_use(path: &Path) -> Result<(), StartError> {
     let is_state = |path: &Path| path.join("identity.json").exists();
     if is_state(path) {
@@ -364,10 +362,10 @@ fn refuse_other_use(path: &Path) -> Result<(), StartError> {
         return refused("all users of this machine share it".to_owned());
     }
     let entries = fs::read_dir(path).map_err(io_error("cannot read", path))?;
-    // The state directories of several hosts on one machine may be in one directory.
+    // Allow subdirectories that are the state directories of other agents on this machine.
     let other = entries.flatten().find(|entry| {
         let name = entry.file_name();
-        // This file remains if the first start was killed in the middle of a write.
+        // Allow temporary files, which remain if an agent was killed during its first write.
         let text = name.to_string_lossy();
         let draft = text.starts_with(".tmp")
             || text.strip_suffix(".new").is_some_and(|name| KNOWN.contains(&name));
@@ -381,7 +379,7 @@ fn refuse_other_use(path: &Path) -> Result<(), StartError> {
 
 /// The directories that all users of a machine share.
 const SHARED: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
-/// The bit of a mode that lets users share a directory.
+/// The sticky bit, which shared directories such as `/tmp` have.
 const STICKY: u32 = 0o1000;
 
 /// Locks the directory, or returns an error that names the holder.
@@ -390,8 +388,7 @@ fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     // The loop repeats only if another agent was rejected and removed its lock file.
     loop {
         let there = file.exists();
-        // The file must not be truncated: its text belongs to the holder until this process has the
-        // lock.
+        // Do not truncate the file: it may describe another agent that holds the lock.
         let mut lock = OpenOptions::new()
             .read(true)
             .write(true)
@@ -492,7 +489,7 @@ pub(super) fn machine() -> String {
     hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the ID of the machine's boot, or an empty text if the kernel does not report it.
+/// Returns the kernel's boot ID, or an empty string if it is not available.
 pub(super) fn boot() -> String {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     id.trim().to_owned()
@@ -589,7 +586,7 @@ mod tests {
         let folder = open(&path, &host("h1")).unwrap();
         folder.update(|i| i.cluster_id = Some(7)).unwrap();
         assert_eq!(folder.identity().cluster_id, Some(7));
-        assert_ne!(seen()[0], before[0], "the holder is named while the start is decided");
+        assert_ne!(seen()[0], before[0], "the lock file names its holder during startup");
         drop(folder);
         open(&path, &host("h2")).unwrap_err();
         assert_eq!(seen(), before);
@@ -599,7 +596,7 @@ mod tests {
     fn lock_is_released_while_another_program_starts() {
         let dir = tempfile::tempdir().unwrap();
         let folder = open(dir.path(), &host("h1")).unwrap();
-        // The open files that a process has between its fork and its exec.
+        // Simulate a child process, which shares the open lock file between fork and exec.
         let inherited = folder.taken.lock.try_clone().unwrap();
         drop(folder);
         open(dir.path(), &host("h1")).unwrap();

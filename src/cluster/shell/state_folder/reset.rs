@@ -17,7 +17,7 @@ const MOVED: [&str; 6] =
 /// certificates. If these files stayed, the host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
-/// The key for sealed fields, and passwords that were made for the host.
+/// The files with this host's own secrets: the key for sealed fields, and generated passwords.
 const OWN: [&str; 2] = ["seal.key", "kinds"];
 const IDENTITY: &str = "identity.json";
 
@@ -35,8 +35,8 @@ pub struct Reset {
 /// The files that a reset does not move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
-    /// The identity of the directory, with its keys and passwords. A copy of another host's
-    /// directory needs new ones.
+    /// Keep the instance ID, the keys and the passwords. This must be false for a directory that
+    /// was copied from another host.
     pub identity: bool,
     /// Certificates, and the data about other hosts. A host needs them to rejoin a cluster that was
     /// restored from a snapshot.
@@ -56,7 +56,7 @@ pub fn run(
     forget(path, host, why, Keep { identity: !new_identity, others: true })
 }
 
-/// Forgets the cluster, except for the files that `keep` names.
+/// Moves the cluster's files to `archive/`, except for the files that `keep` selects.
 ///
 /// # Errors
 /// An agent uses the directory, or the file system reported an error.

@@ -17,7 +17,7 @@ use crate::cluster::tls::{Secret, names};
 /// A certificate authority (CA) whose key is on this host.
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate, in PEM form.
+    /// The CA's certificate, in PEM form.
     pub(super) certificate: String,
 }
 
@@ -50,7 +50,7 @@ impl Authority {
         Ok(Authority { issuer: Issuer::new(params, key), certificate })
     }
 
-    /// Issues a certificate for a host, for both ends of a connection. Returns it in PEM form.
+    /// Issues a certificate that a host can use as a TLS client and server. Returns it in PEM form.
     pub(super) fn issue(
         &self,
         host: &str,
@@ -130,8 +130,8 @@ impl Authority {
     }
 }
 
-/// Returns the contents of the CA's certificate. They are derived from the key, so the key is
-/// enough to issue certificates.
+/// Returns the parameters of the CA's certificate. They are derived from the key, so a host needs
+/// only the key to issue certificates.
 fn params(key: &KeyPair) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     let hash = digest(key.public_key_raw());

@@ -23,8 +23,8 @@ fn is_member(role: Role) -> bool {
     matches!(role, Role::Learner | Role::Voter)
 }
 
-/// Holds the CA's key and serves joining hosts, while this future is polled. A learner has the key
-/// too, since it may become the last member.
+/// Fetches the CA's key and runs the join server until this future is dropped. A learner also
+/// fetches the key, since it may become the last surviving member.
 pub(super) async fn hold(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     if status.wait_for(|status| is_member(status.role)).await.is_err() {
@@ -39,7 +39,7 @@ pub(super) async fn hold(agent: &Arc<Context>) {
     tokio::join!(serves, revoked::follow(agent), take_again(agent), enter(agent));
 }
 
-/// Gets the CA's key if it is missing, and a member certificate.
+/// Fetches the CA's key if it is missing. Then gets a member certificate.
 async fn take(agent: &Context) {
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
@@ -47,14 +47,14 @@ async fn take(agent: &Context) {
             tokio::time::sleep(AGAIN).await;
         }
     }
-    // If a voter of an earlier version issued the certificate, this host issues a member
-    // certificate to itself now.
+    // Voters with an earlier quorate version do not issue member certificates. If this host has
+    // none, it now issues one to itself.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
 }
 
-/// Gets the key again when a former member becomes a member again.
+/// Gets the CA's key again when a former member becomes a member again.
 async fn take_again(agent: &Context) {
     let mut status = agent.status.subscribe();
     let lacks_key = || agent.tls.key().is_none();
@@ -90,15 +90,15 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
     prove(&material, &key, &tls.host)?;
     tls.set_key(key);
     tls.take(material);
-    // Reconnect with the certificate for holders of the CA's key, since a connection keeps the
-    // certificate that it was opened with.
+    // Reconnect to use the new `root` certificate, since a connection keeps the certificate that it
+    // was opened with.
     agent.rpc.renew();
     agent.endpoints.reconnect();
     tls.save().map_err(|why| why.to_string())
 }
 
-/// Checks that a key belongs to the CA that this host trusts. A certificate issued with the key
-/// must be valid.
+/// Checks that a key belongs to the CA that this host trusts. The check issues a trial certificate
+/// with the key and verifies it.
 fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let own = material.own.as_ref().ok_or("there is no certificate")?;
     let (now, authority) = (now_seconds(), Authority::load(material.authority.clone(), key)?);
@@ -116,7 +116,7 @@ pub(super) fn issues(authorities: &str, key: &Secret) -> bool {
     first.is_some() && first == authority::public(key).ok().map(|key| grant::digest_of(&key))
 }
 
-/// Restores the key that a former member archived. The host is alone now and creates a cluster.
+/// Restores the archived CA key, so that a former member can create a new cluster.
 pub(in crate::cluster::shell) fn resume(state: &Path) -> io::Result<()> {
     let folder = super::folder(state);
     let (key, former) = (folder.join(AUTHORITY_KEY), folder.join(FORMER_KEY));

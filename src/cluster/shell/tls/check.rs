@@ -19,13 +19,13 @@ use crate::cluster::tls::{join, names};
 pub(super) enum Fault {
     /// The certificate expired at this time.
     Ended(u64),
-    /// It is valid only from this time on.
+    /// The certificate is not valid before this time.
     NotYet(u64),
-    /// Another CA issued it.
+    /// An untrusted CA issued the certificate.
     Issuer,
-    /// It is valid for these names, but not for the requested one.
+    /// The certificate is valid for these names, but not for the requested name.
     Name(Vec<String>),
-    /// Another reason, as the library describes it.
+    /// Another reason, as rustls describes it.
     Other(String),
 }
 
@@ -73,7 +73,7 @@ pub(super) fn judge(
     }
 }
 
-/// Translates the library's error.
+/// Converts a rustls error to a [`Fault`].
 pub(super) fn fault(error: &CertificateError) -> Fault {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => Fault::Ended(not_after.as_secs()),
@@ -94,11 +94,11 @@ fn plain(presented: &str) -> String {
     inner.unwrap_or(presented).trim_matches('"').to_owned()
 }
 
-/// Returns the time in which a certificate is valid. The library reports each limit only in an
-/// error, so this checks the certificate at a very early and a very late date.
+/// Returns the validity period of a certificate. rustls reveals the start and the end only in
+/// errors, so this function verifies the certificate at a very early and a very late date.
 pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity> {
     let mut roots = RootCertStore::empty();
-    // Any CA will do, since the library checks the dates first.
+    // Any CA will do, since rustls checks the dates first.
     roots.add(certificate.clone()).ok()?;
     let roots = Arc::new(roots);
     let chain = std::slice::from_ref(certificate);
@@ -110,7 +110,7 @@ pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity
 }
 
 /// Returns the SHA-256 of the public key in a certificate of the cluster's CA. The key is a point
-/// on P-256, at the end of the key's description.
+/// on P-256, at the end of the `SubjectPublicKeyInfo`.
 pub(super) fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let described = parsed.subject_public_key_info();
@@ -118,8 +118,8 @@ pub(super) fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(digest(point))
 }
 
-/// Whether a certificate has exactly this host name. `H1` and `h1` are different hosts, but DNS
-/// names ignore case.
+/// Whether a certificate contains this host name, compared case-sensitively. The usual DNS name
+/// check ignores case, but `H1` and `h1` are different hosts.
 pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().any(|known| known == name))

@@ -31,7 +31,7 @@ pub(super) fn server(material: &Material) -> Result<ServerConfig, String> {
     let roots = Arc::new(check::roots(&authority)?);
     let known = WebPkiClientVerifier::builder_with_provider(roots, check::provider());
     let known = known.allow_unauthenticated().build().map_err(|why| why.to_string())?;
-    let (cert, key) = material.own.as_ref().ok_or("there is no certificate to show")?;
+    let (cert, key) = material.own.as_ref().ok_or("this host has no certificate")?;
     let mut chain = check::certificates(cert.as_bytes())?;
     chain.extend(authority);
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())

@@ -1,5 +1,5 @@
-//! Gets the certificate of a machine that deploys without an agent: first with a token, later with
-//! the certificate itself.
+//! Gets the certificate of a deployer, which is a machine that deploys without running an agent.
+//! The first request uses a token. Renewals use the current certificate.
 
 use std::path::Path;
 
@@ -19,13 +19,13 @@ pub struct Deployer {
     pub authority: String,
     /// The certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The private key of the certificate.
     pub key: Secret,
 }
 
 impl Deployer {
-    /// Exchanges the token in a file for a certificate with this name. Asks one seed after another.
-    /// Rejects a token file that other users can read.
+    /// Exchanges the token in `token_file` for a certificate for the deployer `name`. Asks one seed
+    /// after another. Rejects a token file that other users can read.
     ///
     /// # Errors
     /// No seed answers, or one rejects the token.
@@ -81,7 +81,7 @@ async fn request(
 ) -> Result<Grant, String> {
     let public = authority::public(key)?;
     let request = Request::new(token, &names::deployer(name), &[], &public);
-    let trusted = if token.is_some() { "the one that the token names" } else { "that of before" };
+    let trusted = if token.is_some() { "the CA in the token" } else { "the previously trusted CA" };
     let mut last = "no seed answers".to_owned();
     for seed in seeds {
         let url = Url::parse("--seeds", seed, 2379).map_err(|why| why.to_string())?;

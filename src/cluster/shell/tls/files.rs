@@ -38,7 +38,7 @@ pub(super) struct Material {
 }
 
 impl Material {
-    /// The time in which the certificate is valid.
+    /// The validity period of this host's certificate.
     pub(super) fn validity(&self) -> Option<Validity> {
         let (cert, _) = self.own.as_ref()?;
         check::certificates(cert.as_bytes()).ok()?.first().and_then(check::validity)
@@ -96,7 +96,8 @@ pub(super) fn load_client(
         }
         Err(why) => return Err(bad(why.to_string())),
     }
-    // Without `names`, only the issuer and the dates matter, and the library checks them first.
+    // If `names` is empty, check a placeholder name and ignore a mismatch. rustls checks the issuer
+    // and the dates before the name.
     let asked = if names.is_empty() { &["localhost".to_owned()] } else { names };
     for name in asked {
         match check::judge(&chain, Arc::clone(&roots), name, now) {

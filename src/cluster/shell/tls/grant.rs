@@ -1,5 +1,6 @@
-//! Checks a request before a voter issues a certificate or sends the CA's key. The checks cover the
-//! sender, an operator's settings for the host, and whether a name belongs to another host.
+//! Checks a request before a voter issues a certificate or sends the CA's key. The checks verify
+//! the sender's identity. They reject decommissioned hosts, revoked keys, and names that belong to
+//! other hosts.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
@@ -16,7 +17,7 @@ use crate::cluster::tls::names;
 use crate::cluster::tls::token::{JoinRefusal, TokenRecord, digest};
 use crate::store::{Compare, Entry, Op, Store, StoreError, Txn};
 
-/// How many times to repeat a write if others change the record at the same moment.
+/// How many times to repeat a write if other requests change the record at the same moment.
 const TRIES: usize = 8;
 
 /// Why a request was rejected.
@@ -51,9 +52,10 @@ impl Asker {
     /// issued it.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
         if names::of_deployer(host).is_some() {
-            // A deployer has a client certificate, which cannot be verified as a server's. So
-            // require that the deployer's name is its only name. A host could have obtained this
-            // name from a voter that does not reserve it, but only together with other names.
+            // A deployer's certificate is for clients only, so the server name check below does not
+            // work for it. Require instead that the deployer's name is the only name in the
+            // certificate. A voter that does not reserve deployer names might have issued this name
+            // to a host, but a host's certificate always has other names too.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -77,8 +79,8 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address of this name. All addresses of this machine
-    /// count as equal, since several agents can share them.
+    /// Whether the connection comes from an address that `name` resolves to. All addresses of this
+    /// machine count as equal, since several agents can share them.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -122,9 +124,9 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
     Ok(record.map(|record| record.shared).unwrap_or_default())
 }
 
-/// Rejects names and addresses of other running hosts. There are three exceptions: the request
-/// comes from the same address, the host's certificate has the name already, or an operator has
-/// allowed hosts to share the name.
+/// Rejects a certificate request for a name or address of another running host. There are three
+/// exceptions: the request comes from that address, the host's certificate has the name already, or
+/// an operator has allowed hosts to share the name.
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,
@@ -151,8 +153,8 @@ pub(super) async fn own_names(
     Ok(())
 }
 
-/// Rejects a key that was not recorded when the host became a member. After a member has died,
-/// another host may use its name.
+/// Rejects a key that was not recorded when the host became a member. The host name alone proves
+/// nothing, since another host may reuse the name of a dead member.
 pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<(), Denied> {
     let unable = |why: &str| Denied::Unable(why.to_owned());
     let members = agent.rpc.members(&agent.own_url).await;
@@ -172,10 +174,10 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     let claim = one(agent, &PerHost::Host.of(host)).await?;
     let claim: Option<HostRecord> = claim.and_then(|entry| keys::read(&entry.value));
     if claim.is_some_and(|claim| !claim.key.is_empty()) {
-        return Err(unable("this member is not recorded yet"));
+        return Err(unable("the controller has not recorded this member's key yet"));
     }
-    // An agent of an earlier version does not report its key. Then its member must at least be
-    // running.
+    // Agents of earlier quorate versions do not report their keys. Accept such a host only if its
+    // etcd member is running.
     let url = open.client.first().ok_or_else(refused)?;
     match agent.rpc.probe(url).await {
         Some(probe) if probe.member == open.id => Ok(()),
@@ -212,7 +214,7 @@ pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), 
             return Ok(());
         }
     }
-    Err(Denied::Unable("other certificates are issued to this host at the same time".into()))
+    Err(Denied::Unable("too many concurrent certificate requests for this host".into()))
 }
 
 /// The SHA-256 of a public key.

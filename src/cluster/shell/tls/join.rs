@@ -18,7 +18,7 @@ const TRUSTED: &str = "the join token";
 const AGAIN: Duration = Duration::from_millis(250);
 
 impl Credentials {
-    /// Requests a certificate if it is missing, and tries each seed once. It is not an error if no
+    /// Asks each seed once for a certificate, unless this host has one. It is not an error if no
     /// seed answers.
     pub(in crate::cluster::shell) async fn admit(&self, seeds: &[Url]) -> Result<(), TlsError> {
         if !self.by_authority() || self.material.borrow().is_some() || seeds.is_empty() {
@@ -31,7 +31,7 @@ impl Credentials {
         }
     }
 
-    /// Asks one seed after another, since each request may use up the token.
+    /// Asks the seeds for a certificate one at a time, since each request may use up the token.
     async fn join(&self, seeds: &[Url]) -> Result<(), Failed> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let Some(token) = &asking.token else {
@@ -69,7 +69,8 @@ impl Credentials {
     }
 }
 
-/// Waits until this host has a certificate, or needs none. Reports the reason for the wait.
+/// Waits until this host has a certificate, if it needs one. Reports the reason for any delay
+/// through `tell`.
 pub(in crate::cluster::shell) async fn obtained(agent: &Context, tell: &Tell) {
     let (tls, seeds) = (&agent.tls, &agent.addresses.seeds);
     while tls.by_authority() && tls.material.borrow().is_none() {

@@ -22,10 +22,10 @@ use crate::cluster::address::Url;
 use crate::cluster::tls::TlsError;
 use crate::cluster::tls::join::JoinRefused;
 
-/// How long one request may take, with its connection. The member writes to the store before it
-/// answers.
+/// The time limit for one request, including the time to connect. The limit allows for the member's
+/// writes to the store.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The largest response that is read: it holds some certificates.
+/// The size limit for the body of a request or response. A few certificates must fit.
 pub(super) const BODY_MAX: usize = 64 << 10;
 
 /// Why a request failed.

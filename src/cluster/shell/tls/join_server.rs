@@ -2,7 +2,7 @@
 //! and sends the CA's key to members.
 //!
 //! Clients cannot block the port: the number of connections and the size and duration of a request
-//! are limited. A newer connection takes the place of an idle one.
+//! are limited. At the connection limit, the server closes an old connection to accept a new one.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -35,19 +35,20 @@ use crate::cluster::tls::names;
 use crate::cluster::tls::token::{self, JoinRefusal, Judged};
 use crate::store::{Compare, Op, Store, Txn};
 
-/// How many clients are served at the same time: a few racks of hosts can start together.
+/// The maximum number of concurrent clients. It lets a few racks of hosts start together.
 const CONNECTIONS_MAX: usize = 64;
 /// The time limit for a client's whole connection.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after a client could not be accepted, or the port was not available.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How many times to check a token again if others use it at the same moment.
+/// How many times to check a token again if other hosts use it at the same moment.
 const TRIES: usize = 8;
-/// How many rejections are logged per minute: anybody can cause them.
+/// The maximum number of rejections that are logged per minute, so that clients cannot flood the
+/// log.
 const REFUSALS: usize = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Runs the join port while this future is polled.
+/// Serves the join port until this future is dropped.
 pub(super) async fn serve(agent: &Arc<Context>) {
     let mut listeners = JoinSet::new();
     let refusals = Arc::new(Refusals::default());
@@ -98,8 +99,8 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
     }
 }
 
-/// Returns the connection to close to make room for a new one: the oldest from the address with the
-/// most connections. The list is sorted by age and not empty.
+/// Chooses the connection to close when the limit is reached: the oldest connection from the
+/// address with the most connections. `from` must be sorted oldest first, and must not be empty.
 fn crowding(from: &[IpAddr]) -> usize {
     let count = |one: &IpAddr| from.iter().filter(|other| *other == one).count();
     let most = from.iter().map(count).max().unwrap_or_default();
@@ -120,7 +121,7 @@ impl Refusals {
         match count {
             ..REFUSALS => tracing::warn!(%from, "join request rejected: {refusal}"),
             REFUSALS => {
-                tracing::warn!("too many rejected join requests: logging no more for a minute")
+                tracing::warn!("too many rejected join requests: not logging more this minute")
             }
             _ => {}
         }
@@ -133,7 +134,7 @@ async fn converse(
     from: IpAddr,
     refusals: Arc<Refusals>,
 ) -> Result<(), String> {
-    let material = agent.tls.material().ok_or("there is no certificate to show")?;
+    let material = agent.tls.material().ok_or("this host has no certificate")?;
     let acceptor = TlsAcceptor::from(Arc::new(config::server(&material)?));
     let stream = acceptor.accept(stream).await.map_err(|why| why.to_string())?;
     let (_, session) = stream.get_ref();
@@ -228,7 +229,7 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
     Ok(Grant { certificate, authority: authority.certificate })
 }
 
-/// Uses the token, or rejects it.
+/// Checks the token, and records in the store that `host` has used it.
 async fn admit(agent: &Context, text: &str, host: &str, key: &str) -> Result<(), Denied> {
     let (id, secret) = text.split_once('.').ok_or(JoinRefusal::Form)?;
     let (place, secret) = (keys::token(id), Secret::from(secret));

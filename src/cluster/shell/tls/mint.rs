@@ -1,4 +1,4 @@
-//! Creates join tokens. This needs a cluster with its own CA.
+//! Creates join tokens. Only a cluster with its own CA uses them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::{NewToken, Token, TokenRecord};
 use crate::store::{Compare, Op, Store, Txn};
 
-/// How long the record of a token remains after the token has expired. During this time, a late
-/// host learns that its token has expired.
+/// How long the record of a token remains after the token has expired. During this time, the token
+/// is rejected as expired, not as unknown.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
 /// The purpose of a token.
@@ -77,8 +77,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     let when = vec![Compare::Missing(key.clone())];
     let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
     let done = store.txn(Txn { when, then: vec![put] }).await.map_err(failed)?;
-    // If an earlier attempt succeeded and its answer was lost, our record exists. No other host has
-    // the secret.
+    // A retry fails if the first attempt succeeded and its response was lost. An identical record
+    // proves that success, since no other host knows the secret.
     let ours = done.applied
         || (done.repeated && {
             let now = store.range(&key).await.map_err(failed)?;

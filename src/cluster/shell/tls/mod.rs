@@ -47,7 +47,7 @@ pub(super) use mint::{TokenUse, mint_shared};
 pub(super) use prepare::prepare;
 pub(super) use renewal::become_member;
 
-/// Keeps the certificates of this host up to date while this future is polled.
+/// Keeps the certificates of this host up to date until this future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
     match agent.tls.plan {
         Plan::Plain => {}
@@ -67,7 +67,7 @@ pub(super) async fn run(agent: Arc<Context>) {
 pub(super) struct Credentials {
     /// How this host connects to etcd.
     pub(super) access: Arc<Access>,
-    /// The files for etcd: for clients, and for other members.
+    /// The TLS files that etcd uses for client connections and for peer connections.
     pub(super) certificates: Option<(Files, Files)>,
     plan: Plan,
     host: String,
@@ -104,7 +104,7 @@ impl Credentials {
         self.plan == Plan::Authority
     }
 
-    /// Whether this host has certificates that need updates.
+    /// Whether this host uses TLS, and therefore has certificates to renew or reload.
     pub(super) fn has_duties(&self) -> bool {
         self.plan != Plan::Plain
     }
@@ -117,8 +117,8 @@ impl Credentials {
     /// Uses this certificate and these CAs from now on.
     fn take(&self, material: Material) {
         let own = material.own.as_ref().map(|(cert, key)| (cert.as_str(), key.expose()));
-        // A host with the CA's key is a member and changes the membership. etcd allows only `root`
-        // to do so.
+        // A host with the CA's key connects as `root`. Such a host may become the controller, and
+        // etcd allows only `root` to change the membership.
         let acting = self.key().and_then(|key| mint::operator(&material, &key));
         let own = own.map(|(cert, key)| (acting.as_deref().unwrap_or(cert), key));
         self.access.set_tls(&material.authority, own);
@@ -133,8 +133,8 @@ impl Credentials {
         Some((material.authority, material.own?))
     }
 
-    /// Returns the SHA-256 of the public key in this host's certificate, if the cluster's CA issues
-    /// it.
+    /// Returns the SHA-256 of the public key in this host's certificate. Returns `None` if the
+    /// cluster has no CA of its own.
     pub(super) fn key_digest(&self) -> Option<String> {
         let asking = self.asking.as_ref()?;
         authority::public(&asking.key).ok().map(|key| digest(&key))
@@ -212,8 +212,8 @@ impl Credentials {
         Some(Authority::load(material.authority, &key))
     }
 
-    /// Writes all certificates and keys to disk. The certificate comes last: if it exists, the
-    /// other files do too.
+    /// Writes all certificates and keys to disk. The certificate is written last, so its presence
+    /// shows that the other files exist.
     ///
     /// # Errors
     /// The files cannot be written.
@@ -271,7 +271,7 @@ impl Credentials {
 /// The files in `STATE/tls`. All have mode 0600, and the directory has 0700.
 const AUTHORITY_CERT: &str = "authority.crt";
 const AUTHORITY_KEY: &str = "authority.key";
-/// The CA's key on a former member. Nothing uses it there.
+/// The archived CA key on a former member. It is used only if this host creates a new cluster.
 const FORMER_KEY: &str = "authority.key.former";
 /// The SHA-256 of each CA that was replaced while this host ran, one per line.
 const REPLACED: &str = "authorities.replaced";

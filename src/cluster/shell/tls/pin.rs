@@ -1,4 +1,5 @@
-//! Trusts only the CA that a join token names, before its certificate is known.
+//! Verifies a server against the CA hash in a join token, for hosts that do not have the CA's
+//! certificate yet.
 
 use std::sync::Arc;
 
@@ -24,8 +25,8 @@ pub(super) fn client(authority: &str) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|why| why.to_string())?;
-    // The library calls every custom verifier dangerous. This verifier makes all the checks of the
-    // standard verifier.
+    // rustls requires `dangerous()` for any custom verifier. This verifier makes all the checks of
+    // the standard verifier.
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(pin));
     Ok(builder.with_no_client_auth())
 }

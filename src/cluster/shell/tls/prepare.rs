@@ -1,5 +1,5 @@
-//! Checks the certificates that the flags and the state directory name, before a start changes
-//! anything. No other host is asked.
+//! Checks the certificates from the flags and from the state directory, before the starting agent
+//! changes anything. The checks contact no other host.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -64,7 +64,7 @@ fn user(flags: &TlsFlags) -> Result<Option<(String, Zeroizing<String>)>, TlsErro
     Ok(Some((user.clone(), Zeroizing::new(password.expose().to_owned()))))
 }
 
-/// Loads certificates from files that somebody else maintains.
+/// Loads certificates from files that the user provides.
 fn of_files(credentials: &mut Credentials, addresses: &Addresses) -> Result<(), TlsError> {
     let names = names::advertised(addresses);
     let material = super::renewal::read_files(&credentials.plan, &names)?;
@@ -83,7 +83,7 @@ fn of_files(credentials: &mut Credentials, addresses: &Addresses) -> Result<(), 
     Ok(())
 }
 
-/// Logs a warning if a certificate expires soon. The agent cannot renew it.
+/// Logs a warning if a user-provided certificate expires soon, since the agent cannot renew it.
 fn warn_of_end(material: &Material, now: u64) {
     let validity = material.validity();
     if let Some(validity) = validity.filter(|one| one.until < now.saturating_add(WARN)) {
@@ -106,10 +106,10 @@ fn of_authority(
         credentials.certificates = Some((files.clone(), files));
     }
     let file = credentials.folder.join(AUTHORITY_CERT);
-    credentials.trusted = format!("the one of this host's cluster ({})", file.display());
+    credentials.trusted = format!("the CA of this host's cluster ({})", file.display());
     let authorities = read(credentials, AUTHORITY_CERT)?;
     let key = read(credentials, AUTHORITY_KEY)?;
-    // If the CA was replaced while this host was off, the key on this host is the old one.
+    // Ignore an outdated CA key: the CA may have been replaced while this host was off.
     if let Some(key) = key.filter(|key| {
         authorities
             .as_ref()
@@ -122,7 +122,7 @@ fn of_authority(
     let may_ask = flags.token.is_some() || flags.token_file.is_some();
     let mut issued = issued(credentials, may_ask, &names)?;
     let own = issued.as_ref().and_then(|material| material.own.as_ref());
-    // A member is identified by its key, so it keeps the key.
+    // Reuse the host's existing key, since the cluster identifies a member by its key.
     let key = match own {
         Some((_, key)) => key.clone(),
         None => authority::key().map_err(|why| failed(credentials, why))?,
@@ -141,8 +141,8 @@ fn of_authority(
     Ok(())
 }
 
-/// Whether the token names a newer CA than the one that issued this host's certificate. Then the CA
-/// was replaced while the host was off. It is not an error if the file of a used token is gone.
+/// Whether the CA was replaced while this host was off. That is the case if the join token names a
+/// newer CA than the issuer of this host's certificate. Returns false if the token file is missing.
 fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags) -> bool {
     let Ok(Some(token)) = token(flags) else { return false };
     let older = std::fs::read_to_string(credentials.folder.join(REPLACED)).unwrap_or_default();
@@ -164,7 +164,7 @@ fn failed(credentials: &Credentials, why: String) -> TlsError {
     TlsError::File { flag: "the directory", file: credentials.folder.clone(), why }
 }
 
-/// Reads a file in the directory, if it exists.
+/// Reads a file in the TLS directory, if it exists.
 fn read(credentials: &Credentials, name: &str) -> Result<Option<Secret>, TlsError> {
     let file = credentials.folder.join(name);
     match file.exists() {
@@ -195,7 +195,7 @@ fn issued(
             let own = credentials.key().unwrap_or_else(|| Secret::from(""));
             let renewed = Authority::load(material.authority.clone(), &own).and_then(|authority| {
                 let validity = Validity::new(now, credentials.lifetime);
-                // Only members have the CA's key.
+                // Issue a member certificate, since only members have the CA's key.
                 let public = authority::public(&key)?;
                 authority.issue_as(true, &credentials.host, names, &public, validity)
             });
@@ -222,7 +222,7 @@ impl Credentials {
     pub(in crate::cluster::shell) fn found(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {
-            // A former member still has the key.
+            // On a former member, reuse the archived CA key.
             let former = read(self, FORMER_KEY)?.filter(|_| self.key().is_none());
             if let Some(key) = former.filter(|key| authority_key::issues(&material.authority, key))
             {
@@ -245,7 +245,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Rejects a start without a certificate and without a way to get one.
+    /// Fails if this host needs a certificate but has no join token to request one.
     pub(in crate::cluster::shell) fn needs_token(&self) -> Result<(), TlsError> {
         let asks = self.asking.as_ref().is_some_and(|asking| asking.token.is_none());
         match asks && self.material.borrow().is_none() {

@@ -22,7 +22,8 @@ use crate::store::etcd::{Access, ChannelOptions};
 
 /// How long a connection with its handshake may take. Slower seeds are not checked.
 const HANDSHAKE: Duration = Duration::from_secs(1);
-/// How long to wait for a rejection after the handshake: TLS 1.3 reports it late.
+/// How long to wait for a rejection after the handshake. In TLS 1.3, the server checks the client's
+/// certificate only after the client has finished the handshake.
 const SECOND_THOUGHTS: Duration = Duration::from_millis(300);
 
 /// The certificate for the handshake, and a description of the trusted CAs.
@@ -32,14 +33,16 @@ pub(super) struct Shown<'a> {
     pub(super) access: &'a Access,
 }
 
-/// Returns why a seed that did not answer rejects this host, if a handshake shows it.
+/// Tries a handshake with a seed that did not answer an etcd request. Returns why the seed rejects
+/// this host, if the handshake reveals a reason.
 pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
     // Try a plain connection first, which costs less than preparing a handshake.
     let there = TcpStream::connect((seed.host.as_str(), seed.port));
     timeout(HANDSHAKE, there).await.ok()?.ok()?;
     let fault = match (seed.tls, shown.material) {
         (true, Some(material)) => with_tls(seed, config::client(material).ok()?, shown).await,
-        // The seed shows a certificate, so it uses TLS. The certificate itself does not matter.
+        // The URL has no TLS. Try a handshake anyway: any certificate error proves that the seed
+        // uses TLS.
         (false, _) => {
             let nobody = check_nobody()?;
             match timeout(HANDSHAKE, handshake(seed, nobody)).await.ok()? {

@@ -1,5 +1,5 @@
 //! Renews the certificate of this host, and reads certificate files again when they change. Open
-//! connections stay open: new ones use the new certificate, and etcd reads its files at each
+//! connections stay open: new connections use the new certificate, and etcd reads its files at each
 //! handshake.
 
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use crate::cluster::tls::{Plan, TlsError};
 use crate::cluster::topology::status::Role;
 use crate::store::{Entry, Store};
 
-/// The pause before this host asks again for the key or a new certificate.
+/// The pause before this host asks again for the CA's key or a new certificate.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 /// How many times to request a member certificate before etcd starts without one.
 const TRIES: usize = 8;
-/// After how many failed renewals the warning is repeated.
+/// The warning about a failed renewal is logged once per this many failures.
 const TELL_AGAIN: u32 = 3600;
 
 /// Loads certificate files again after somebody has replaced them.
@@ -46,7 +46,7 @@ pub(super) async fn reload(tls: &Credentials) {
     }
 }
 
-/// Reads the certificate files that somebody else maintains. Returns `None` if there are none.
+/// Reads the user-provided certificate files. Returns `None` if the user provided none.
 pub(super) fn read_files(plan: &Plan, names: &[String]) -> Result<Option<Material>, TlsError> {
     let now = now_seconds();
     match plan {
@@ -115,8 +115,9 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
     tls.accept(anybody(agent, join::CERTIFICATE, &request).await?)
 }
 
-/// Gets a member certificate before etcd starts. A voter of an earlier version issues an ordinary
-/// host certificate instead, which is sufficient as long as there are such voters.
+/// Gets a member certificate before etcd starts. Voters with an earlier quorate version issue an
+/// ordinary host certificate instead. The cluster accepts that certificate as long as it has such
+/// voters.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -137,8 +138,8 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Makes our etcd accept only peers that present a member certificate. This needs a record of every
-/// member's certificate, and takes effect when etcd starts next.
+/// Configures the local etcd to accept only peers with a member certificate, once the store has a
+/// record of every member's certificate. The setting takes effect at etcd's next start.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -153,8 +154,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Check all hosts first: with this setting, a host of an earlier version could no
-            // longer become a member.
+            // Wait until all hosts report their keys. A host without a reported key runs an earlier
+            // quorate version, and `members_only` would keep it from becoming a member.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())
@@ -175,7 +176,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
     }
 }
 
-/// Sends a request to all possible join ports, until one accepts it.
+/// Sends a request to the join port of each known voter and seed in turn, until a host accepts the
+/// request.
 pub(super) async fn anybody<T: serde::de::DeserializeOwned>(
     agent: &Context,
     path: &str,
@@ -190,7 +192,7 @@ pub(super) async fn anybody<T: serde::de::DeserializeOwned>(
     for url in urls {
         let Ok(url) = Url::parse("--seeds", &url, CLIENT_PORT) else { continue };
         let Some(at) = join::beside(&url, port) else { continue };
-        let material = tls.material().ok_or("there is no certificate to show")?;
+        let material = tls.material().ok_or("this host has no certificate")?;
         let shown = (config::client(&material)?, tls.trusted.as_str());
         match join_client::post(&at, path, request, shown).await {
             Ok(answer) => return Ok(answer),

@@ -52,7 +52,7 @@ impl Credentials {
     }
 }
 
-/// Updates the list from the store while this future is polled.
+/// Keeps the revocation list in sync with the store until this future is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let prefix = keys::revocations();

@@ -1,5 +1,5 @@
-//! Replaces the cluster's certificate authority (CA): starts the change, and follows it on this
-//! host.
+//! Replaces the cluster's certificate authority (CA): starts the replacement, and carries out this
+//! host's part of each stage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::store::{Op, Store, Txn};
 /// The first and the longest pause before checking again whether another host has done its part.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Follows a change of the CA while this future is polled.
+/// Carries out this host's part of each CA replacement until this future is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let watched = topology::rouse(Arc::clone(&agent.store), succession::key(), Arc::clone(&wake));
@@ -32,7 +32,7 @@ pub(super) async fn follow(agent: &Arc<Context>) {
             wake.notified().await;
             let (before, mut pause) = (agent.tls.rests_on(), AGAIN.0);
             while let Err(why) = keep_up(agent).await {
-                tracing::debug!(why, "cannot continue the change of the CA yet");
+                tracing::debug!(why, "cannot continue the CA replacement yet");
                 if agent.tls.rests_on() != before {
                     agent.signals.reclaim.notify_one();
                 }
@@ -65,10 +65,12 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
     let mut trusted = trusted(&material.authority)?;
     if !trusted.iter().any(|one| one.0 == new) {
         if !is_confirmed(&record, &material) {
-            // Ignore the record: either the CA did not sign it, or it belongs to an earlier change.
+            // Ignore the record: it is not signed by a trusted CA, or it is left from an earlier
+            // replacement.
             return Ok(());
         }
-        // Every member gets the key before it is needed, since the host that created it may fail.
+        // Every member fetches the new CA's key now, in case the host that created the key fails
+        // later.
         if tls.is_member() {
             let key = key_of(agent, &record).await?;
             tls.set_next(key).map_err(|why| why.to_string())?;
@@ -81,7 +83,7 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
         if tls.is_member() {
             use_key(agent, &record).await?;
         }
-        // The CA that issues certificates comes first, since tokens name it.
+        // Put the issuing CA first, since new join tokens name the first CA in the list.
         trusted.sort_by_key(|one| one.0 != new);
         tls.note_replaced(&trusted[1..])?;
         tls.trust(&trusted)?;
@@ -127,7 +129,7 @@ async fn use_key(agent: &Context, record: &AuthorityRecord) -> Result<(), String
     tls.save().map_err(|why| why.to_string())
 }
 
-/// Whether a trusted CA has signed the new one.
+/// Whether a CA that this host trusts has signed the key of the new CA.
 fn is_confirmed(record: &AuthorityRecord, material: &Material) -> bool {
     let confirmed = || -> Result<bool, String> {
         let chain = check::certificates(record.confirmed.as_bytes())?;
@@ -165,7 +167,7 @@ fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
 pub(super) fn issuer(material: &Material) -> Result<String, String> {
     let issued = |one: &(String, String)| {
         let alone = Material { authority: one.1.clone(), own: material.own.clone() };
-        // Any name will do, since the library checks the issuer first.
+        // Any name will do, since rustls checks the issuer before the name.
         !matches!(
             alone.check("localhost", now_seconds()),
             Err(check::Fault::Issuer | check::Fault::Other(_))
@@ -185,8 +187,8 @@ impl Credentials {
         Some(Trust { trusted, issuer: issuer(&material).ok()? })
     }
 
-    /// Records the replaced CAs. After a restart, the agent still has the token that it joined
-    /// with. It must not mistake the token's CA for a newer one.
+    /// Records which CAs were replaced. A restarted agent may still have its original join token,
+    /// and needs this record to recognise that the token names an older CA, not a newer CA.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();
@@ -213,7 +215,7 @@ impl Credentials {
     }
 }
 
-/// Shows a change of the CA, starts one, or moves it to the next stage.
+/// Shows the state of a CA replacement, starts a replacement, or advances it to the next stage.
 pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Result<View, String> {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -224,8 +226,8 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let found = record(agent).await?;
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
-        // If no member has the new key, the host that created it is lost. In that case, create
-        // another CA.
+        // Resume an unfinished replacement if a member has the new key. Otherwise the key was lost
+        // with the host that created it, and the next arm creates another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {
@@ -242,7 +244,7 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
             }
             AuthorityRecord { stage: stage.max(found.stage), ..found }
         }
-        (Step::Go(_), None) => return Err("no change of the CA is in progress".into()),
+        (Step::Go(_), None) => return Err("no CA replacement is in progress".into()),
     };
     let put = Op::Put { key: succession::key(), value: keys::write(&next), lease: None };
     let written = agent.store.txn(Txn { when: Vec::new(), then: vec![put] }).await;

@@ -1,5 +1,5 @@
-//! Short-lived certificates for an etcd that a recovery starts. With authentication enabled, a
-//! recovery has to act as `root`, too.
+//! Short-lived certificates for an etcd that a recovery starts. If etcd authentication is enabled,
+//! the recovery needs them to connect as `root`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::store::etcd::Access;
 /// How long the certificates are valid, in seconds: longer than any recovery takes.
 const LIFETIME: u64 = 24 * 3600;
 
-/// A URL with certificates that only this process uses.
+/// The URL and the certificates of a temporary etcd that only this process uses.
 pub(in crate::cluster::shell) struct Throwaway {
     /// The URL at which etcd serves.
     pub(in crate::cluster::shell) url: String,

@@ -38,7 +38,8 @@ pub(super) async fn records(
     found.map(|(lists, revision)| Records::parse(prefixes, &lists, revision))
 }
 
-/// Returns the members from the first URL that answers for this cluster. Our own etcd comes first.
+/// Returns the member list from the first etcd that answers and belongs to `cluster`. Asks the
+/// local etcd first.
 pub(super) async fn members(agent: &Context, cluster: u64) -> Option<Vec<Member>> {
     let serves = agent.signals.serving.borrow().is_some();
     let own = serves.then(|| agent.own_url.clone());
@@ -68,7 +69,7 @@ pub(super) async fn member_status(
     agent.rpc.probe_early(url, id).await.map(|status| (url.clone(), status))
 }
 
-/// The statuses of the members that this host knows of, by id. All are asked at the same time.
+/// Asks all known members for their status in parallel. Returns the statuses by member ID.
 pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberStatus> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     let expected = agent.endpoints.expected();
@@ -83,8 +84,8 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
 }
 
 /// Reads the cluster through our own etcd. Returns `None` if the cluster has no records yet, or if
-/// our etcd does not answer. The members are listed after the records were read, since that read
-/// makes sure that the list is current.
+/// our etcd does not answer. The caller reads `records` first, and that linearizable read ensures
+/// that the member list is current.
 pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -> Option<Topology> {
     records.cluster.as_ref()?;
     let (cluster, members) = agent.rpc.members(&agent.own_url).await?;
@@ -107,12 +108,12 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
-        // After a failed watch, try a read first. If the store rejects this host, only a read
-        // returns a permanent error.
+        // After a failed watch, try a read first. If the store rejects this host, a read fails
+        // immediately, whereas a watch would keep retrying.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {
-            // The task reads the keys after this, so it misses no change.
+            // Wake the task only after the watch has started, so that it misses no change.
             wake.notify_one();
             while let Some(Ok(_)) = changes.recv().await {
                 wake.notify_one();

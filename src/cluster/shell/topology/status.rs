@@ -1,9 +1,9 @@
 //! Keeps this host's view of the cluster up to date.
 //!
 //! Hosts that are members probe the cluster once a second. Other hosts probe it after a change or
-//! on request. A host that has just found the cluster gives it time to form before the first probe,
-//! unless a request arrives. The reason is that many hosts start together, and each probe costs a
-//! handshake with every member.
+//! on request. A new host delays its first probe, unless a request arrives. The delay protects a
+//! forming cluster: many hosts may start together, and each probe costs a handshake with every
+//! member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,8 @@ use crate::cluster::topology::status::{ClusterView, MemberView, Role};
 
 /// How often to probe the members, which do not report when they stop.
 const LOOK: Duration = Duration::from_secs(1);
-/// How often a host that is not a member probes a healthy cluster. Members of an external etcd may
-/// be replaced one by one, without any event.
+/// How often a host that is not a member probes a healthy cluster. Polling is needed because an
+/// external etcd sends no event when its members are replaced.
 const SELDOM: Duration = Duration::from_secs(60);
 /// A status up to this age counts as current.
 const MOMENT: Duration = Duration::from_millis(200);
@@ -46,7 +46,7 @@ pub(in crate::cluster::shell) enum NextLook {
 }
 
 impl NextLook {
-    /// Whether a new probe could change the status.
+    /// Whether the status is old enough to need a new probe.
     fn is_old(self) -> bool {
         match self {
             NextLook::None => true,
@@ -56,7 +56,7 @@ impl NextLook {
     }
 }
 
-/// Updates the status for as long as it is polled.
+/// Keeps the cluster status up to date until this future is dropped.
 pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let mut settled = agent.signals.settled.subscribe();
     if settled.wait_for(|known| *known).await.is_err() {
@@ -133,7 +133,7 @@ async fn meet(agent: &Context) -> Option<Vec<Member>> {
     rpc::listed(bound.client()).await.map(|(_, members)| members)
 }
 
-/// Reports changes in the store after which the members should be probed again.
+/// Triggers a new probe of the members whenever the controller writes a new decision.
 pub(in crate::cluster::shell) async fn news(agent: Arc<Context>) {
     let mut sight = agent.signals.sight.subscribe();
     drop(sight.wait_for(|sight| *sight != NextLook::None).await);
@@ -141,7 +141,8 @@ pub(in crate::cluster::shell) async fn news(agent: Arc<Context>) {
     super::rouse(store, keys::decision(), news).await;
 }
 
-/// Updates an old status for a request. It does not wait long: an old status is better than none.
+/// Refreshes an outdated status before a request is answered. If the probe takes too long, the
+/// request uses the old status.
 pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     let mut sight = agent.signals.sight.subscribe();
     if *agent.signals.settled.borrow() && sight.borrow_and_update().is_old() {
@@ -150,9 +151,10 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Whether our member was removed while its etcd waits for a leader. If all members have moved,
-/// none of them can tell our etcd. A voter that lags behind returns an old list, so a quorum of
-/// voters must agree. At least one voter of a quorum knows every change.
+/// Whether this host's member was removed while its etcd waits for a leader. The local etcd cannot
+/// learn of the removal if all other members have changed their addresses. A quorum of voters must
+/// confirm the removal, because a lagging voter returns an old list. Every quorum includes a voter
+/// that knows the latest change.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);
@@ -189,7 +191,7 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
 }
 
 /// Returns the current state of the cluster. If no member answers, it returns the last known state
-/// with a note. `met` are the members that this host found first.
+/// with a note. `met` is the member list from the first contact, used if there is no earlier state.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
     let expected = identity.cluster_id?;
@@ -224,7 +226,8 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     Some(view)
 }
 
-/// The list of members from the first URL that answers for our cluster. Our own etcd comes first.
+/// Returns the member list from the first etcd of this cluster that answers. Asks the local etcd
+/// first.
 async fn list(agent: &Context, lonely: bool) -> Option<Vec<Member>> {
     let expected = agent.folder.identity().cluster_id?;
     if let Some(members) = super::members(agent, expected).await {
@@ -239,8 +242,8 @@ async fn list(agent: &Context, lonely: bool) -> Option<Vec<Member>> {
     None
 }
 
-/// Asks all members for their status. Returns the URL and id of another cluster that answers in the
-/// place of a member.
+/// Asks all members for their status. If an etcd of another cluster answers at a member's URL,
+/// returns that URL and the other cluster's ID.
 async fn ask(
     agent: &Context,
     (expected, lonely): (u64, bool),
