@@ -1,5 +1,5 @@
-//! The behaviour that every [`Store`] must have, as checks that tests run on the memory store and
-//! on etcd. The first check that fails is returned as an error.
+//! Checks of the behaviour that every [`Store`] must have. Tests run the checks on the memory store
+//! and on etcd. The first check that fails is returned as an error.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use super::{
     WatchReceiver,
 };
 
-/// How long a watch may take to report a change, or the end of a lease after its `ttl`.
+/// How long a check waits for a watch to report a change or an expired lease.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The `ttl` of the test leases. etcd grants no shorter one with its default settings.
+/// The `ttl` of the test leases. etcd grants no shorter lease with its default settings.
 const TTL: Duration = Duration::from_secs(2);
 
-/// Runs all checks below `prefix`, which must end in a slash and have no keys.
+/// Runs all checks on keys below `prefix`. The prefix must end in a slash and be unused.
 pub async fn store_contract(store: &dyn Store, prefix: &str) -> Result<(), String> {
     let trial = Contract { store, prefix };
     trial.reading().await.map_err(|why| format!("reading: {why}"))?;
@@ -34,7 +34,7 @@ struct Contract<'a> {
 }
 
 fn check(holds: bool, claim: &str) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(format!("broken: {claim}")) }
+    if holds { Ok(()) } else { Err(format!("store contract violated: {claim}")) }
 }
 
 fn put(key: &str, value: &str, lease: Option<LeaseId>) -> Op {
@@ -70,19 +70,19 @@ impl Contract<'_> {
 
     async fn reading(&self) -> Result<(), String> {
         let (a, b) = (self.key("r/a"), self.key("r/b"));
-        check(self.entries("r/").await?.is_empty(), "what nobody wrote is not there")?;
+        check(self.entries("r/").await?.is_empty(), "an unused prefix has no keys")?;
         let both = vec![put(&b, "2", None), put(&a, "1", None), put(&self.key("q"), "", None)];
         let done = self.commit(Vec::new(), both).await?;
         let found = self.entries("r/").await?;
         let keys: Vec<&str> = found.iter().map(|entry| entry.key.as_str()).collect();
-        check(keys == [a.as_str(), b.as_str()], "a range is sorted and ends with its prefix")?;
+        check(keys == [a.as_str(), b.as_str()], "a range is sorted and limited to its prefix")?;
         let same = found.iter().all(|entry| entry.revision == done.revision);
         check(same, "all writes of a transaction have one revision")?;
-        check(found[0].value == b"1" && found[0].lease.is_none(), "a value comes back")?;
+        check(found[0].value == b"1" && found[0].lease.is_none(), "a read returns the value")?;
         let again = self.commit(Vec::new(), vec![delete(&a), delete(&self.key("r/none"))]).await?;
         check(again.revision == done.revision + 1, "a transaction is one revision")?;
         let none = self.commit(Vec::new(), vec![delete(&a)]).await?;
-        check(none.applied && none.revision == again.revision, "removing nothing is no revision")?;
+        check(none.applied && none.revision == again.revision, "a no-op creates no revision")?;
         check(self.entries("r/").await?.len() == 1, "a removed key is gone")
     }
 
@@ -90,19 +90,19 @@ impl Contract<'_> {
         let key = self.key("c/a");
         let missing = || vec![Compare::Missing(key.clone())];
         let first = self.commit(missing(), vec![put(&key, "1", None)]).await?;
-        check(first.applied, "a missing key is missing")?;
+        check(first.applied, "`Missing` is true for a key that does not exist")?;
         let second = self.commit(missing(), vec![put(&key, "2", None)]).await?;
-        check(!second.applied && second.revision == first.revision, "it is not missing twice")?;
+        check(!second.applied && second.revision == first.revision, "`Missing` is then false")?;
         let at = |revision| vec![Compare::Revision(key.clone(), revision)];
         let third = self.commit(at(first.revision), vec![put(&key, "3", None)]).await?;
-        check(third.applied, "the revision of a key's last change holds")?;
+        check(third.applied, "`Revision` is true for the key's last change")?;
         let mut both = at(third.revision);
         both.push(Compare::Missing(self.key("c/a")));
         let fourth = self.commit(both, vec![put(&key, "4", None)]).await?;
         check(!fourth.applied, "all conditions have to hold")?;
         let fifth = self.commit(at(first.revision), vec![put(&key, "5", None)]).await?;
-        check(!fifth.applied, "an older revision does not hold")?;
-        check(self.entries("c/a").await?[0].value == b"3", "only what was applied is written")
+        check(!fifth.applied, "`Revision` is false for an older revision")?;
+        check(self.entries("c/a").await?[0].value == b"3", "failed transactions write nothing")
     }
 
     async fn refusals(&self) -> Result<(), String> {
@@ -118,7 +118,7 @@ impl Contract<'_> {
         check(refreshed == Err(StoreError::LeaseGone), "an unknown lease is not refreshed")?;
         let revoked = self.store.revoke(gone).await;
         check(revoked == Err(StoreError::LeaseGone), "an unknown lease is not revoked")?;
-        check(self.entries("f").await?.is_empty(), "what is refused writes nothing")
+        check(self.entries("f").await?.is_empty(), "a rejected transaction writes nothing")
     }
 
     async fn watch(&self, name: &str, from: i64) -> Result<WatchReceiver, String> {
@@ -155,13 +155,13 @@ impl Contract<'_> {
         let mut past = self.watch("w/", first.revision).await?;
         let mut later = self.watch("w/", first.revision + 1).await?;
         let seen = display_changes(&self.changes(&mut past, 3).await?, self.prefix);
-        check(seen == ["w/a=1", "w/b=1", "w/a=2"], "a watch tells what came before it, in order")?;
+        check(seen == ["w/a=1", "w/b=1", "w/a=2"], "a watch replays earlier changes in order")?;
         let seen = display_changes(&self.changes(&mut later, 1).await?, self.prefix);
         check(seen == ["w/a=2"], "a watch starts at its revision")?;
         let last = self.commit(Vec::new(), vec![delete(&a), put(&b, "3", None)]).await?;
         let batch = self.next_batch(&mut past).await?;
         let seen = display_changes(&batch.changes, self.prefix);
-        check(seen == ["-w/a", "w/b=3"], "a watch tells both changes of a revision at once")?;
+        check(seen == ["-w/a", "w/b=3"], "a watch reports both changes of a revision at once")?;
         check(batch.revision == last.revision, "a batch carries its newest revision")?;
         let future = self.watch("w/", last.revision + 2).await;
         let mut future = future?;
@@ -192,17 +192,17 @@ impl Contract<'_> {
         self.commit(Vec::new(), bound).await?;
         let kept = self.commit(Vec::new(), vec![put(&self.key("l/c"), "", Some(lease))]).await?;
         let bound = self.entries("l/").await?.iter().all(|entry| entry.lease == Some(lease));
-        check(bound, "a range tells the lease of a key")?;
+        check(bound, "a range returns the lease of a key")?;
         let freed = self.commit(Vec::new(), vec![put(&self.key("l/c"), "", None)]).await?;
-        check(kept.applied && freed.applied, "a put binds and frees")?;
+        check(kept.applied && freed.applied, "a put can attach and detach a lease")?;
         let mut watched = self.watch("l/", freed.revision + 1).await?;
         self.store.revoke(lease).await.map_err(|error| error.to_string())?;
         let batch = self.next_batch(&mut watched).await?;
         let mut seen = display_changes(&batch.changes, self.prefix);
         seen.sort();
-        check(seen == ["-l/a", "-l/b"], "the keys of a lease go in one revision, freed ones stay")?;
+        check(seen == ["-l/a", "-l/b"], "a revoke deletes only attached keys, in one revision")?;
         let again = self.store.revoke(lease).await;
-        check(again == Err(StoreError::LeaseGone), "a lease ends once")?;
+        check(again == Err(StoreError::LeaseGone), "a lease cannot be revoked twice")?;
         check(self.entries("l/").await?.len() == 1, "the keys of an ended lease are gone")
     }
 

@@ -1,6 +1,6 @@
 //! Keeps a reader up to date about all keys below a prefix. The reader first receives all entries
-//! and then each change. After an interruption, it learns about the interruption, keeps its data,
-//! and receives only the changes that it missed.
+//! and then each change. If the connection fails, the reader is notified and keeps its data. After
+//! reconnecting, it receives only the changes that it missed.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{Batch, Change, Snapshot, Store, StoreError};
 
-/// How many events can wait for a slow reader. The queue of the watch comes on top.
+/// How many events are queued for a slow reader, in addition to the watch's own queue.
 const QUEUE: usize = 16;
 
 /// The first delay before a retry. It is short, since an election takes about a second.
@@ -47,7 +47,8 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// What the reader knows. After an interruption, only the differences are sent.
+/// The keys and the revision that were sent to the reader. After an interruption, only the
+/// differences are sent.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
@@ -83,8 +84,8 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The store works. The delay is still needed, so that a reader that is always too
-                // slow does not cause constant full reads.
+                // The store works, so send no `Lost` event. Still pause, so that a reader that is
+                // always too slow does not cause constant full reads.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };
@@ -153,8 +154,8 @@ impl Follower<'_> {
         let mut changes = Vec::new();
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
-            // The watch reports changes between the two reads again, so continue with the older
-            // revision.
+            // Continue from the older revision, so that the watch reports all changes between the
+            // two reads.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }

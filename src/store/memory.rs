@@ -1,4 +1,5 @@
-//! An in-memory store for a standalone agent. It behaves like etcd: `store::contract` checks both.
+//! An in-memory store for a standalone agent. It behaves like etcd: `store::contract` runs the same
+//! checks on both stores.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -18,8 +19,8 @@ use super::{
 /// read all entries again.
 pub const HISTORY: usize = 8192;
 
-/// The maximum number of changes in a batch, to keep the queues of slow readers small. Only a
-/// single revision can exceed it.
+/// The maximum number of changes in a batch, to keep the queues of slow readers small. A batch can
+/// exceed the limit, because a revision is never split.
 const BATCH_CHANGES: usize = 256;
 
 /// An in-memory store. Clones share the same data.
@@ -39,8 +40,8 @@ impl MemoryStore {
         Self::with(changes, true)
     }
 
-    /// Creates an empty store for a standalone agent. Its leases do not expire, which saves the
-    /// agent from waking up for them.
+    /// Creates an empty store for a standalone agent. Its leases do not expire, so the agent need
+    /// not wake up to refresh them.
     pub fn standalone() -> Self {
         Self::with(HISTORY, false)
     }
@@ -119,7 +120,8 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic cannot leave a half-made change: changes are computed before they are stored.
+        // Ignore poisoning. A panic cannot leave a partial change, because changes are computed
+        // before they are stored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -225,8 +227,8 @@ impl State {
         Snapshot { entries, revision: self.revision }
     }
 
-    /// Returns the next changes below `prefix`, starting with revision `from` and in complete
-    /// revisions, and the revision to continue with.
+    /// Returns the next batch of changes below `prefix`, starting at revision `from`. Also returns
+    /// the revision to continue from. A batch contains only complete revisions.
     fn changes_since(&self, prefix: &str, from: i64) -> Result<(Option<Batch>, i64), StoreError> {
         if from <= self.compacted {
             return Err(StoreError::Compacted);
@@ -265,7 +267,7 @@ impl State {
         Ok(Committed { applied: true, repeated: false, revision: self.revision })
     }
 
-    /// Rejects what etcd rejects: two writes to the same key, and a lease that does not exist.
+    /// Rejects the same transactions as etcd: those that write a key twice or use an unknown lease.
     fn check(&self, ops: &[Op]) -> Result<(), StoreError> {
         let mut puts = BTreeSet::new();
         for op in ops {

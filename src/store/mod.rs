@@ -19,7 +19,7 @@ pub mod read_only;
 /// The prefix of all keys.
 pub const PREFIX: &str = "/quorate/1/";
 
-/// How many batches of a watch can wait for a slow reader. After that, the watch waits as well.
+/// How many batches a watch queues for a slow reader. When the queue is full, the watch pauses.
 pub const WATCH_QUEUE: usize = 64;
 
 /// Id of a lease. The keys bound to a lease are deleted when it ends.
@@ -31,9 +31,9 @@ pub struct LeaseId(pub i64);
 pub struct Entry {
     /// The full key.
     pub key: String,
-    /// Its value.
+    /// The value.
     pub value: Vec<u8>,
-    /// The revision of its last change.
+    /// The revision of the key's last change.
     pub revision: i64,
     /// The lease that the key is bound to.
     pub lease: Option<LeaseId>,
@@ -78,7 +78,7 @@ pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 pub enum Compare {
     /// The key does not exist.
     Missing(String),
-    /// This revision was the last to change the key.
+    /// The key was last changed at this revision.
     Revision(String, i64),
 }
 
@@ -145,7 +145,8 @@ pub trait Store: Send + Sync {
     /// Returns all entries whose keys start with `prefix`, which can also be a single key. The read
     /// is linearizable.
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError>;
-    /// Returns the entries below each prefix. No snapshot is older than an earlier one in the list.
+    /// Returns one snapshot per prefix. Each snapshot is at least as recent as the preceding
+    /// snapshot.
     async fn ranges(&self, prefixes: &[String]) -> Result<Vec<Snapshot>, StoreError> {
         let mut snapshots = Vec::new();
         for prefix in prefixes {
@@ -159,13 +160,13 @@ pub trait Store: Send + Sync {
         all.entries.iter_mut().for_each(|entry| entry.value = Vec::new());
         Ok(all)
     }
-    /// Returns the entries below `prefix` that revision `since` or a later one changed.
+    /// Returns the entries below `prefix` that were changed at or after revision `since`.
     async fn changed(&self, prefix: &str, since: i64) -> Result<Snapshot, StoreError> {
         let mut all = self.range(prefix).await?;
         all.entries.retain(|entry| entry.revision >= since);
         Ok(all)
     }
-    /// The id of the cluster behind this store, if known. After it has changed, earlier results and
+    /// The id of the cluster behind this store, if known. If the id changes, earlier results and
     /// revisions are meaningless.
     fn identity(&self) -> Option<u64> {
         None
@@ -177,7 +178,7 @@ pub trait Store: Send + Sync {
     async fn txn(&self, txn: Txn) -> Result<Committed, StoreError>;
     /// Creates a lease that ends `ttl` after its last refresh.
     async fn grant(&self, ttl: Duration) -> Result<LeaseId, StoreError>;
-    /// Extends the lease by its `ttl`.
+    /// Resets the lease's remaining time to its `ttl`.
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError>;
     /// Ends the lease and deletes its keys, all in one revision.
     async fn revoke(&self, lease: LeaseId) -> Result<(), StoreError>;

@@ -1,5 +1,5 @@
 //! Credentials for etcd: certificates, and the name and password of a user. They can change while
-//! channels are open. Open channels keep the old ones, and new channels use the new ones.
+//! gRPC channels are open. A change affects only the channels that are opened afterwards.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -24,8 +24,9 @@ struct Inner {
     client: Option<Credentials>,
     host: Option<Credentials>,
     alias: Option<(String, String)>,
-    /// Prepared endpoints by URL, with their age. Parsing certificates costs more than a rejected
-    /// connection, and a host that waits for its cluster tries often.
+    /// A cache of configured endpoints by URL, with their creation times. A host that waits for its
+    /// cluster reconnects often, and parsing the certificates would cost more than each failed
+    /// attempt.
     prepared: HashMap<String, (Endpoint, Instant)>,
 }
 
@@ -42,10 +43,11 @@ pub(crate) struct Exported {
     pub(crate) alias: Option<(String, String)>,
 }
 
-/// The maximum number of prepared endpoints. The URLs of members change over the years.
+/// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
+/// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long a prepared endpoint is used. It keeps TLS sessions, and a server does not show its
-/// certificate again when a session is resumed.
+/// How long an endpoint stays cached. The time is limited because a cached endpoint resumes its TLS
+/// sessions, so it would not check the server's certificate again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,8 +55,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Options of a channel.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ChannelOptions {
-    /// The interval of pings while an answer is due. They detect a server that hangs. By default,
-    /// etcd closes connections that send more than one ping in 5 s.
+    /// The interval of keep-alive pings while a request is pending. The pings detect a server that
+    /// hangs. By default, etcd closes connections that send more than one ping in 5 s.
     pub ping_interval: Option<Duration>,
     /// Whether a member without a leader should reject requests.
     pub require_leader: bool,
@@ -66,7 +68,7 @@ fn credentials(authority: &str, own: Option<(&str, &str)>) -> Credentials {
 }
 
 impl Access {
-    /// Creates an access without certificates. `user` is a name with its password.
+    /// Creates credentials without certificates. `user` is a user name and its password.
     pub fn new(user: Option<(String, Zeroizing<String>)>) -> Arc<Self> {
         Arc::new(Access { user, ..Access::default() })
     }
@@ -84,8 +86,8 @@ impl Access {
         inner.prepared.clear();
     }
 
-    /// Sets the certificate and key of this host, for connections as a cluster member. On client
-    /// ports, the host may use another identity.
+    /// Sets this host's own certificate and key, for connections to peer ports. On client ports,
+    /// the host may use another certificate, such as that of `root`.
     pub fn set_host_credentials(&self, authority: &str, own: Option<(&str, &str)>) {
         self.guard().host = Some(credentials(authority, own));
     }
@@ -97,13 +99,14 @@ impl Access {
         inner.host.as_ref().or(inner.client.as_ref()).cloned()
     }
 
-    /// All that another program needs to connect like this one.
+    /// Returns the credentials, so that another process can connect with the same identity.
     pub(crate) fn export(&self) -> Exported {
         let inner = self.guard();
         Exported { tls: inner.client.clone(), user: self.user.clone(), alias: inner.alias.clone() }
     }
 
-    /// Also accepts a certificate for `host` from the server at `url`.
+    /// Verifies the certificate of the server at `url` against the name `host`, instead of the name
+    /// in the URL.
     pub fn set_alias(&self, url: &str, host: &str) {
         let mut inner = self.guard();
         inner.alias = Some((url.to_owned(), host.to_owned()));

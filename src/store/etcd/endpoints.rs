@@ -20,11 +20,11 @@ use crate::store::PREFIX;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// The delay is this fraction of the time without a working member. A member that returns is found
-/// soon, and members that stay away are asked rarely.
+/// The delay between searches is the length of the outage so far, divided by this number. So
+/// searches are frequent in a short outage and rare in a long outage.
 const DELAY_FRACTION: u32 = 16;
-/// The interval of HTTP/2 pings on channels with open streams. The etcd processes of agents are
-/// configured to accept more frequent pings than others.
+/// The interval of HTTP/2 pings on channels with open streams. An etcd that an agent runs accepts
+/// more frequent pings than an external etcd.
 const PING_OTHERS: Duration = Duration::from_secs(5);
 const PING_OURS: Duration = Duration::from_secs(2);
 
@@ -51,7 +51,7 @@ impl Bound {
         &self.url
     }
 
-    /// The id of its cluster.
+    /// The ID of the member's cluster.
     pub fn cluster(&self) -> u64 {
         self.cluster
     }
@@ -74,8 +74,8 @@ impl Bound {
 #[derive(Default)]
 struct Inner {
     urls: Vec<String>,
-    /// The first URLs. They are tried as well, since all voters may have changed while this host
-    /// was offline.
+    /// The URLs from the start of the agent. They are always tried too, since all known voters may
+    /// have been replaced while this host was offline.
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
@@ -101,7 +101,8 @@ pub struct Endpoints {
 
 impl Endpoints {
     /// Creates endpoints without credentials. `ours` means that agents run the etcd processes.
-    /// `expected` is the id of the cluster. Without it, the first member that answers decides.
+    /// `expected` is the id of the cluster. If it is `None`, the ID is taken from the first member
+    /// that answers.
     pub fn new(urls: Vec<String>, expected: Option<u64>, ours: bool) -> Arc<Self> {
         Endpoints::with_access(urls, expected, ours, Arc::default())
     }
@@ -136,7 +137,8 @@ impl Endpoints {
     }
 
     /// Lets the first call use the first URL without a search, if the id of the cluster is known.
-    /// This saves a short command two round trips. If that call fails, the usual search follows.
+    /// Skipping the search saves two round trips, which matters for short CLI commands. If that
+    /// call fails, the usual search follows.
     pub(crate) fn prefer_first(&self) {
         let mut inner = self.guard();
         inner.preferred = inner.urls.first().cloned();
@@ -160,7 +162,8 @@ impl Endpoints {
         self.guard().expected
     }
 
-    /// The last of the current URLs where another cluster answered, with the id of that cluster.
+    /// Returns the URL at which another cluster last answered, and that cluster's ID. Returns
+    /// `None` if the URL is no longer in the list.
     pub fn foreign(&self) -> Option<(String, u64)> {
         let inner = self.guard();
         inner.foreign.clone().filter(|(url, _)| inner.urls.contains(url))
@@ -226,7 +229,8 @@ impl Endpoints {
             }
             let changed = self.changed.notified();
             if let Some(chosen) = self.choose().await {
-                // Read the members immediately. The only seed may disappear before the next update.
+                // Fetch the voters' URLs now, in case the only seed fails before the next regular
+                // update.
                 self.update_voters(&chosen).await;
                 continue;
             }
@@ -295,7 +299,8 @@ impl Endpoints {
             Ok(Ok(status)) => {
                 (status.header().map(ids), status.leader() != 0 && !status.is_learner())
             }
-            // Only a voter with a leader answers the following read.
+            // This etcd reports its status only to `root`. Try a read instead, which only a voter
+            // with a leader answers.
             Ok(Err(error)) if requires_root(&error) => {
                 (header(&mut client, PROBE_TIMEOUT).await.as_ref().map(ids), true)
             }
@@ -328,14 +333,14 @@ impl Endpoints {
 }
 
 enum ProbeResult {
-    /// A working member, with the ids of its cluster and of itself.
+    /// A working member: its client, its cluster ID and member ID, and its URL.
     Fit(Box<Client>, (u64, u64), String),
     Foreign(u64, String),
     Unfit,
 }
 
 /// Whether only `root` is allowed to make this request. Some versions of etcd (3.4.42 to 45, 3.5.28
-/// to 31, 3.6.0 to 11) demand this for the status of a member.
+/// to 31, 3.6.0 to 11) require `root` for the status of a member.
 pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
     const REFUSED: [i32; 2] = [3, 7];
     match error {
@@ -368,7 +373,7 @@ pub(crate) async fn read_cluster_key(
     }
 }
 
-/// Returns the next delay after waiting for this long.
+/// Returns the delay before the next search, after an outage that has lasted for `waited`.
 fn search_delay(waited: Duration) -> Duration {
     (waited / DELAY_FRACTION).clamp(SEARCH_DELAY.0, SEARCH_DELAY.1)
 }
@@ -427,8 +432,8 @@ mod tests {
             }
         };
         let both = async { tokio::join!(waiting, counting) };
-        assert!(timeout(Duration::from_secs(1), both).await.is_err(), "nobody serves there");
-        assert!((2..100).contains(&tries), "{tries} tries of twenty who wait");
+        assert!(timeout(Duration::from_secs(1), both).await.is_err(), "no etcd runs at this URL");
+        assert!((2..100).contains(&tries), "{tries} connections for 20 waiting callers");
     }
 
     #[test]

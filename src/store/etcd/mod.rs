@@ -33,21 +33,24 @@ pub(crate) use endpoints::{read_cluster_key, requires_root};
 const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
-/// The most entries of a prefix that is read together with other prefixes. This covers one record
-/// per host in most clusters. Records of maximum size make an answer of 16 MiB.
+/// The maximum number of entries per prefix when several prefixes are read in one request. This is
+/// enough for one record per host in most clusters. With records of maximum size, a prefix then
+/// takes 16 MiB.
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
-/// The target size of a page, estimated from the entries of the previous one.
+/// The target size of a page in bytes. The entry sizes on one page determine how many entries are
+/// requested for the next page.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than an election, including the time to
-/// detect the failure.
+/// detect that the leader has failed.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a single attempt may take before another endpoint is tried. During an election, a
-/// surviving member can block a write for 7 s.
+/// How long a single attempt may take before another endpoint is tried. The limit is short because,
+/// during an election, a surviving member can block a write for 7 s.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The number of attempts with the short limit. They cover an election, so the call succeeds soon
-/// after it. The limit then doubles with each attempt, in case the store is only slow.
+/// How many attempts use [`ATTEMPT_TIMEOUT`]. Together they last as long as an election, so a call
+/// succeeds soon after a new leader is elected. The limit then doubles with each attempt, in case
+/// the store is only slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The largest accepted answer. The client's default of 4 MiB can be less than a page.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
@@ -62,7 +65,7 @@ pub struct EtcdStore {
     ready: Option<watch::Receiver<bool>>,
 }
 
-/// What a failed attempt means.
+/// The failure of one attempt, classified by whether another endpoint could succeed.
 pub(crate) enum Failure {
     /// This endpoint does not work now. Another one may.
     Switch(String),
@@ -176,8 +179,8 @@ impl EtcdStore {
         .await
     }
 
-    /// Reads all entries below `prefix` in pages, at this revision. With 0, it uses the current
-    /// one.
+    /// Reads all entries below `prefix` in pages, at `revision`. Revision 0 means the current
+    /// revision.
     async fn pages(
         &self,
         prefix: &str,
@@ -187,8 +190,8 @@ impl EtcdStore {
         tracing::trace!(prefix, revision, "read");
         let mut snapshot = Snapshot { revision, entries: Vec::new() };
         let end = prefix_end(prefix.as_bytes());
-        // Do not request a sort order. Keys are sorted anyway, and with one, etcd reads the whole
-        // range again for each page.
+        // Do not request a sort order. Keys are sorted anyway, and an explicit order makes etcd
+        // read the whole range again for each page.
         let options = options.with_range(end);
         let mut start = prefix.as_bytes().to_vec();
         let mut limit = FIRST_PAGE;
@@ -220,7 +223,8 @@ impl EtcdStore {
 
     /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed. A write
     /// whose answer was lost is sent again. This is safe: all writes either have conditions or set
-    /// the same value again. At worst the caller gets `applied: false` and has to read.
+    /// the same value again. At worst the caller gets `applied: false` and has to read the keys to
+    /// learn the outcome.
     async fn call<T, F, R>(&self, request: F) -> Result<T, StoreError>
     where
         F: Fn(Client) -> R,
@@ -242,7 +246,7 @@ impl EtcdStore {
                 Failure::Final(error) => return Err(error),
                 Failure::Switch(why) => {
                     last = format!("{}: {why}", bound.url());
-                    tracing::debug!(endpoint = bound.url(), why, "store endpoint given up");
+                    tracing::debug!(endpoint = bound.url(), why, "switching store endpoint");
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
@@ -323,7 +327,7 @@ impl Store for EtcdStore {
     }
 
     async fn grant(&self, ttl: Duration) -> Result<LeaseId, StoreError> {
-        // etcd uses whole seconds and never grants less than requested.
+        // Round up to whole seconds, the unit of etcd, so that the lease is never too short.
         let seconds = i64::try_from(ttl.as_secs_f64().ceil() as u64).unwrap_or(i64::MAX).max(1);
         self.call(|mut client: Client| async move {
             let answer = client.lease_grant(seconds, None).await?;
@@ -334,8 +338,8 @@ impl Store for EtcdStore {
 
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.call(|mut client: Client| async move {
-            // Opening the stream sends one refresh and waits for the answer. The client does not
-            // return its header.
+            // Opening the stream sends one refresh and waits for the answer. The client library
+            // does not expose the response header.
             client.lease_keep_alive(lease.0).await?;
             Ok((None, ()))
         })
@@ -382,7 +386,8 @@ fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, ResponseHeader::revision)
 }
 
-/// Converts an entry. Our keys are UTF-8; others get replacement characters and match nothing.
+/// Converts a key-value pair of etcd. Invalid UTF-8 in a key is replaced, so such a key matches
+/// none of quorate's keys.
 pub(crate) fn entry(kv: &KeyValue) -> Entry {
     Entry {
         key: String::from_utf8_lossy(kv.key()).into_owned(),
@@ -392,14 +397,14 @@ pub(crate) fn entry(kv: &KeyValue) -> Entry {
     }
 }
 
-/// Returns the number of entries for the next page, based on the sizes of the current ones.
+/// Returns how many entries to request for the next page, given the entry sizes on this page.
 fn next_page_size(sizes: impl Iterator<Item = usize>) -> i64 {
     let largest = sizes.max().unwrap_or(0).max(1);
     i64::try_from(PAGE_BYTES / largest).unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE)
 }
 
-/// Returns the end of the range of all keys that start with `prefix`. If there is no such key, the
-/// result is `\0`, which etcd reads as "to the last key".
+/// Returns the end of the range of all keys that start with `prefix`. If the range has no upper
+/// bound, the result is `\0`, which etcd reads as "to the last key".
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -431,7 +436,7 @@ fn classify_status(code: i32, message: &str) -> Failure {
     const OUT_OF_RANGE: i32 = 11;
     const UNAUTHENTICATED: i32 = 16;
     match code {
-        // The login token has expired. A new channel gets a new one.
+        // The login token has expired. A new channel logs in again.
         UNAUTHENTICATED if message.contains("invalid auth token") => {
             Failure::Switch(message.to_owned())
         }
@@ -451,8 +456,8 @@ fn classify_status(code: i32, message: &str) -> Failure {
     }
 }
 
-/// Whether the database of etcd is full. Up to 3.4.19 and 3.5.6, etcd then rejects all
-/// transactions, even those that only read (etcd-io/etcd#13429).
+/// Whether the database of etcd is full. With a full database, etcd up to 3.4.19 and 3.5.6 rejects
+/// all transactions, even those that only read (etcd-io/etcd#13429).
 fn is_database_full(error: &StoreError) -> bool {
     matches!(error, StoreError::Refused(why) if why.contains("database space exceeded"))
 }

@@ -1,7 +1,7 @@
 //! Watches one etcd endpoint and forwards complete revisions in order.
 //!
-//! After an error, the watch ends and the reader has to read again, since only the reader knows
-//! what it has received.
+//! After an error, the watch ends. The caller must catch up with a new read, since only the caller
+//! knows which changes it has received.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub(super) async fn open(
                 StoreError::Unavailable(format!("{}: {why}", bound.url()))
             }
         };
-        // The reader may be gone by now.
+        // Ignore the error: the receiver may have been dropped.
         drop(sender.send(Err(error)).await);
     });
     Ok(receiver)
@@ -88,7 +88,7 @@ async fn forward(
             if let Some(batch) = batch(&response)
                 && sender.send(Ok(batch)).await.is_err()
             {
-                return Failure::Switch("nobody reads".into());
+                return Failure::Switch("the watch has no reader any more".into());
             }
         }
         match timeout(PROGRESS_INTERVAL, stream.message()).await {
@@ -98,8 +98,8 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // Since 3.4.38, 3.5.22 and 3.6.2, etcd does not answer for a watch that waits for the
-            // next revision. In this case it is enough that the member answers a read.
+            // Since 3.4.38, 3.5.22 and 3.6.2, etcd ignores progress requests for a watch that waits
+            // for the next revision. So keep the watch if the member answers a read.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("the watch does not answer".into()),
