@@ -1,5 +1,5 @@
-//! Names: resource ids, host names, and their encoding in store keys. Also the wording of counts
-//! and of foreign text in messages.
+//! Names: resource ids, host names, and their encoding in store keys. The module also formats
+//! counts and untrusted text for messages.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -132,7 +132,7 @@ pub fn decode_segment(segment: &str) -> Option<String> {
     (encode_segment(&text) == segment).then_some(text)
 }
 
-/// How many characters of a foreign text are shown.
+/// How many characters of a text from another host appear in a message.
 const MAX_SHOWN: usize = 80;
 
 /// Prepares text from another host for a message: one line, limited length, no control characters.

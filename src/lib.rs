@@ -1,5 +1,5 @@
-//! quorate keeps Linux hosts as a YAML file describes them. This library reads, checks, compiles
-//! and draws such files.
+//! quorate keeps Linux hosts in the state that a YAML file describes. This library reads, checks,
+//! compiles and draws such files.
 //!
 //! ```
 //! use quorate::{diag, graph, picture, yaml};
@@ -28,7 +28,7 @@
 //! The modules that this page does not list are public only for the project's own programs and
 //! tests, and can change at any time. `ARCHITECTURE.md` describes all modules.
 
-// `println!` panics if the reader has closed the pipe, as in `| head`.
+// Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 // Cargo rebuilds the library if this variable has changed: see `.cargo/config.toml`.

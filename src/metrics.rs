@@ -39,7 +39,7 @@ pub const TABLE: &[Metric] = &[
     gauge("quorate_converged", "1 when nothing is running or pending."),
     gauge("quorate_exports", "Resources that this host has published for other hosts."),
     gauge("quorate_collected", "Resources that this host collects from exports."),
-    gauge("quorate_cluster_role", "1 for the role of this host in the cluster."),
+    gauge("quorate_cluster_role", "Always 1; the label gives this host's role in the cluster."),
     gauge("quorate_cluster_members", "Members of the cluster by role and whether they answer."),
     gauge("quorate_cluster_voters_wanted", "How many voters the cluster should have."),
     gauge("quorate_cluster_quorum", "1 when more than half of the voters follow one leader."),
@@ -57,7 +57,7 @@ pub struct Counters {
 
 #[derive(Clone, Debug, Default)]
 struct Histogram {
-    /// Number of runs per bucket, without those in lower buckets.
+    /// The number of runs in each bucket. The counts are not cumulative.
     buckets: [u64; BOUNDS_MS.len()],
     count: u64,
     sum: Duration,

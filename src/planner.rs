@@ -1,5 +1,5 @@
-//! Makes the wanted graph from the graph file, the exports of all hosts and the site. It has no
-//! side effects: callers pass the time to [`Planner::step`].
+//! Computes the desired graph from the graph file, the site settings and the exports of all hosts.
+//! The planner has no side effects and reads no clock: callers pass the time to [`Planner::step`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -18,7 +18,7 @@ use crate::spec::{CollectRule, Meta, Semaphore};
 /// Command-line settings that apply to every resource.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Overrides {
-    /// Whether resources only check and change nothing.
+    /// Whether resources are only checked and never changed.
     pub(crate) noop: bool,
     /// A lock that each resource holds during a run.
     pub(crate) lock: Option<Semaphore>,
@@ -54,21 +54,22 @@ pub(crate) struct Input<'a> {
     pub(crate) overrides: &'a Overrides,
 }
 
-/// The wanted graph, and messages about how it was made.
+/// The desired graph, and messages about anything that was left out.
 pub(crate) struct Plan {
-    /// If nothing has changed, this is the same pointer as before.
+    /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// False if some exports are not applied now but may have been applied earlier. Resources made
-    /// from them must then not change.
+    /// False if the graph leaves out exports that this host may have applied earlier. The agent
+    /// must then leave the resources from those exports unchanged.
     pub(crate) is_whole: bool,
-    /// Whether only the field values of collected resources may have changed since the previous
-    /// graph. The exports of this host are then unchanged.
+    /// True if the graph differs from the previous graph at most in the field values of collected
+    /// resources. The exports of this host are then unchanged.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// The resources that the next agent run must remove if no host exports them by then.
+    /// The resources that the agent must remove after its next start if no host exports them by
+    /// then.
     pub(crate) pending_removals: Vec<Collected>,
 }
 
@@ -78,11 +79,12 @@ pub(crate) struct Planner {
     collector: Collector,
     made_of: Option<MadeOf>,
     graph: Arc<Graph>,
-    /// A warning if a list of hosts names this host with different upper and lower case.
+    /// A warning if a `hosts` list has this host's name in the wrong case.
     misnamed: Option<String>,
     /// The resources of other hosts that this host applies.
     collected: Vec<Collected>,
-    /// Resources that were removed, and rules that an operator has accepted, since the last step.
+    /// Events since the last step: the resources that were removed, and the rules whose current
+    /// exports an operator has accepted.
     removed: Vec<ResourceId>,
     accepted: Vec<Arc<str>>,
     /// The results of the last step, even if it returned no graph.
@@ -95,7 +97,7 @@ pub(crate) struct Planner {
 /// The input of the last graph, without the exports.
 #[derive(Clone)]
 struct MadeOf {
-    /// A weak pointer: an edit can then change the program in place if nothing else uses it.
+    /// The program. The pointer is weak so that an edit can change the program without copying it.
     program: Weak<Program>,
     me: ThisHost,
     site: Arc<Site>,
@@ -127,7 +129,7 @@ impl Planner {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
 
-    /// Creates a planner that only knows the resources collected last.
+    /// Creates a planner for tests, as if its last step had collected these resources.
     #[cfg(test)]
     pub(crate) fn with_collected(collected: &[Collected]) -> Self {
         Planner { collected: collected.to_vec(), ..Planner::default() }
@@ -143,8 +145,8 @@ impl Planner {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
-            // Check for duplicates before the rules are evaluated. If the program is rejected, the
-            // rules must keep their timers and their last sets of exports.
+            // Check for duplicates before the rules are evaluated, so that a rejected program does
+            // not change the rules' timers or their last sets of exports.
             declared_twice(&program.on_host(me))?;
         }
         let removed = std::mem::take(&mut self.removed);
@@ -185,8 +187,8 @@ impl Planner {
         Ok(Plan { graph, is_whole, is_amended, messages, notes, pending_removals })
     }
 
-    /// The graph with the current values of the exports. Returns `None` if other changes require
-    /// that everything is compiled.
+    /// Updates the collected resources in the current graph. Returns `None` if the whole graph must
+    /// be compiled again.
     fn amend_collected(
         &self,
         program: &Program,
@@ -206,9 +208,9 @@ impl Planner {
         graph::amend_collected(&self.graph, &applied)
     }
 
-    /// The graph with the new values of these resources of the file. Returns `None` if the edit may
-    /// affect other resources, so that a full step is needed. Works only for a file without rules,
-    /// because rules compare exports with the content of the file.
+    /// Updates these local resources in the current graph. Returns `None` if the edit may affect
+    /// other resources; the caller must then use [`Planner::step`]. The graph file must have no
+    /// collect rules, because their results depend on the local resources.
     pub(crate) fn amend(
         &mut self,
         resources: &[ResourceSpec],
@@ -230,7 +232,7 @@ impl Planner {
     pub(crate) fn removed(&mut self, id: &ResourceId) {
         self.collected.retain(|one| one.id != *id);
         self.removed.push(id.clone());
-        // The graph still contains the resource, so the next step must compile it again.
+        // The graph still contains the resource, so the next step must compile a new graph.
         self.made_of = None;
     }
 
@@ -248,8 +250,8 @@ impl Planner {
         }
     }
 
-    /// Makes the next step accept the exports of a rule as they are. Returns false if the rule does
-    /// not keep its last set.
+    /// Makes the next step apply the current exports of a rule that is keeping its last set of
+    /// exports. Returns false if the rule is not in that state.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -271,7 +273,7 @@ impl Planner {
         self.is_unread
     }
 
-    /// Whether a rule waits for more changes before it applies the current ones.
+    /// Whether a rule with `wait` is delaying changes in case more changes follow.
     pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting
     }
@@ -282,7 +284,7 @@ impl Planner {
     }
 }
 
-/// Compiles everything. `here` is the part of the program that applies on this host.
+/// Compiles the whole graph. `here` is the part of the program that applies on this host.
 fn compile(
     here: &Arc<Program>,
     collected: &[Collected],
@@ -304,12 +306,13 @@ fn compile(
     graph::compile(&program, &collected)
 }
 
-/// The exports of the program on this host.
+/// Returns the exports that this host should publish.
 pub(crate) fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     plan::wanted(program, me, policy)
 }
 
-/// Explains the result for each export on this host. `collected` are the resources that it applies.
+/// Explains for each export whether this host collects it, and why. `collected` lists the collected
+/// resources that this host currently applies.
 pub(crate) fn explain(
     program: &Arc<Program>,
     exports: &[Arc<Export>],
@@ -320,12 +323,12 @@ pub(crate) fn explain(
     trace::explain(collector::Input { applied: collected, ..input })
 }
 
-/// Warns if a list of hosts names this host with different upper and lower case.
+/// Returns a warning if a `hosts` list has this host's name in the wrong case.
 fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     let host = &me.host;
     program.name_in_other_case(me).map(|name| {
         format!(
-            "`hosts` names `{name}`, but this host is called `{host}`: upper and lower case differ"
+            "`hosts` names `{name}`, but this host is called `{host}`; names are case-sensitive"
         )
     })
 }
@@ -344,13 +347,13 @@ fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
         .map(|one| {
             let message = format!("{} is declared twice for this host", one.id);
             let found = Diagnostic::error(one.span, message);
-            found.with_help("change their `hosts` so that no host has both")
+            found.with_help("change `hosts` so that no host matches both declarations")
         })
         .collect();
     if found.is_empty() { Ok(()) } else { Err(found) }
 }
 
-/// Whether a rule has edges, which may change with the exports.
+/// Whether a rule has `before`, `after` or `notify`. The resulting edges depend on the exports.
 fn asks_for_order(rule: &CollectRule) -> bool {
     match rule {
         CollectRule::Legacy { .. } => false,

@@ -1,10 +1,10 @@
-//! Encrypts data for selected hosts, and decrypts it there.
+//! Encrypts ("seals") data so that only selected hosts can decrypt it.
 //!
-//! The data is encrypted once with a key of its own (ChaCha20-Poly1305). This key is encrypted for
-//! each host with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). All random values are
-//! derived from the sender's private key, the data and the recipients. Sealing the same data again
-//! therefore gives the same bytes. An observer learns only that the data is unchanged. A bad random
-//! number generator cannot weaken the encryption.
+//! The data is encrypted once with its own content key (ChaCha20-Poly1305). This key is encrypted
+//! for each host with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). All random values
+//! are derived from the sender's private key, the data and the recipients. Sealing the same data
+//! again therefore gives the same bytes. An observer learns only that the data is unchanged. A bad
+//! random number generator cannot weaken the encryption.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -84,7 +84,7 @@ impl PrivateKey {
             .map(|seed| PrivateKey::new(Zeroizing::new(seed)))
     }
 
-    /// The key as text, for its file.
+    /// Returns the private key as text, in the format of the key file.
     pub fn expose(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("{PRIVATE_PREFIX}{}\n", &*hex(&*self.seed)))
     }

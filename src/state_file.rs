@@ -1,5 +1,5 @@
-//! Writes small files of the state directory: a reader finds the new content or the old one, never
-//! a part. Only the agent's own user can read them.
+//! Writes small files in the state directory atomically, so that a reader never sees partial
+//! content. Only the agent's user can read the files.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 /// The event that the content has to survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Survives {
-    /// The end of the agent.
+    /// A restart of the agent.
     Restart,
-    /// A power failure as well. The write waits until the data is on the disk.
+    /// A restart or a power failure. The write waits until the data is on the disk.
     PowerFailure,
 }
 
@@ -22,7 +22,7 @@ pub(crate) enum Survives {
 pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     let draft = draft(path);
-    // Remove any draft that a killed agent has left, since it may have other permissions.
+    // Remove any temporary file that a killed agent has left, since it may have other permissions.
     match std::fs::remove_file(&draft) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -34,13 +34,13 @@ pub enum Severity {
 pub struct Diagnostic {
     /// Whether this is an error or a warning.
     pub severity: Severity,
-    /// What is wrong, in lower case and without a final stop.
+    /// The description of the problem, in lower case and without a full stop.
     pub message: String,
     /// Where the problem is.
     pub span: Span,
     /// Related places with a label, such as `first declared here`.
     pub related: Vec<(Span, String)>,
-    /// How to fix it, such as ``did you mean `content`?``.
+    /// A hint on how to fix the problem, such as ``did you mean `content`?``.
     pub help: Option<String>,
 }
 
@@ -83,9 +83,9 @@ pub fn sort(diagnostics: &mut Vec<Diagnostic>) {
     diagnostics.dedup();
 }
 
-/// Returns the candidate that `typed` was probably meant to be: it differs only in case, separators
-/// or a few letters. The first of several equally good candidates wins. The search stops after a
-/// limited number of comparisons.
+/// Returns the candidate that the user probably meant. It differs from `typed` only in case,
+/// separators or a few letters. The first of several equally good candidates wins. The search stops
+/// after a limited number of comparisons.
 pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let plain = normalised(typed);
     let length = plain.chars().count();
@@ -93,7 +93,7 @@ pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -
     let allowed = (length / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        // Reading a candidate has a cost, too.
+        // Charge every candidate's length to the budget, even if the candidate is skipped below.
         match work.checked_sub(candidate.len()) {
             Some(rest) => work = rest,
             None => break,
@@ -134,9 +134,9 @@ pub fn suggest<'a>(
     Some(format!("{what}: {}", list.join(", ")))
 }
 
-/// The maximum cost of one suggestion, in characters that are read and pairs that are compared.
-/// This is enough for thousands of names of usual length. Without a limit, comparing two names as
-/// long as a file would take days.
+/// The work limit for one suggestion. Reading a character costs 1, and so does comparing two
+/// characters. This is enough for thousands of names of usual length. Without a limit, comparing
+/// two huge names would take days.
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.

@@ -1,19 +1,20 @@
-//! Formats diagnostics for users: the message, its place, the marked source line and a hint.
+//! Formats diagnostics for users: the message, its position, the marked source line and a hint.
 //!
-//! Control characters in a file are replaced, so that it cannot control the terminal.
+//! Control characters are replaced, so that a graph file cannot send escape sequences to the
+//! terminal.
 
 use unicode_width::UnicodeWidthChar;
 
 use super::{Diagnostic, Severity, Span, secret};
 
-/// The maximum width of a source line. Longer lines are cut around the mark.
+/// The maximum width of a source line. Of a longer line, only the part near the error is shown.
 const SHOWN_COLUMNS: usize = 100;
 
-/// The width that is kept before the mark in a cut line.
+/// How many columns before the error are shown when a line is shortened.
 const LEAD_COLUMNS: usize = 30;
 
-/// How many bytes are searched for the ends of a line, on each side of the mark. A whole file can
-/// be one line.
+/// How many bytes before and after the error are searched for line breaks. The limit is needed
+/// because a whole file can be one line.
 const NEAR_BYTES: usize = 4_000;
 
 /// The maximum number of diagnostics in the output. Each one repeats a line of the file.
@@ -21,8 +22,8 @@ const RENDERED_MAX: usize = 100;
 
 const TAB: &str = "    ";
 
-/// Formats diagnostics about `text`, with an empty line between them. A diagnostic in line 0 has no
-/// place in the text, and is shown without one.
+/// Formats diagnostics about `text`, with an empty line between them. A diagnostic with line number
+/// 0 is shown without a position.
 pub fn render(file_name: &str, text: &str, diagnostics: &[Diagnostic], colour: bool) -> String {
     render_all((file_name, text, diagnostics), Style { colour, secret: false })
 }

@@ -1,7 +1,7 @@
 //! Finds values in a YAML line that may be secret, so that logs can leave them out. Only the values
 //! of fields that are known to be harmless are logged.
 
-/// Fields that never contain secrets. They hold names, places and permissions.
+/// Fields that never contain secrets. They hold names, paths and permissions.
 const HARMLESS: [&str; 53] = [
     "after",
     "allow",
@@ -58,13 +58,14 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Kinds that are not in the list above. Their names appear as keys above their resources.
+/// Resource kinds that are not in [`HARMLESS`]. In a graph file, a kind's name is the key that
+/// holds its list of resources.
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
-/// How many bytes above a line are searched for the fields that contain it.
+/// How many bytes above a line are searched for its parent fields.
 const ABOVE_BYTES: usize = 64 * 1024;
 
-/// Returns the start of the part that may be secret, in the line from `line` to `end`.
+/// Returns the offset at which a possible secret starts in the line `text[line..end]`.
 pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<usize> {
     let shown = text.get(line..end)?;
     if line > 0 && text.as_bytes()[line - 1] != b'\n' {
@@ -81,8 +82,8 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
     hidden.filter(|_| !shown.trim().is_empty())
 }
 
-/// Whether the line belongs to a field that may be secret. Fields that contain the line have a
-/// smaller indentation. Text without a field of its own must be below a harmless field.
+/// Whether the line is nested in a field that may be secret. Parent fields are found by their
+/// smaller indentation. A line without a `key:` counts as secret unless its parent is harmless.
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -111,7 +112,7 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // The fields above are too far away, or the text belongs to no field.
+    // Hide the line if its parent fields are too far above, or if it belongs to no field.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 
@@ -134,8 +135,8 @@ impl Indent {
         }
     }
 
-    /// Fields that contain this line start before this column. The field of a list can start in the
-    /// same column as its dashes.
+    /// Parent fields of this line start before the returned column. The key of a list may start in
+    /// the same column as the list's dashes.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

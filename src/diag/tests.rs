@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Returns the place of a text. `nth` counts from 0.
+/// Returns the span of the `nth` occurrence of `needle` in `text`, counted from 0.
 fn span_of(text: &str, needle: &str, nth: usize) -> Span {
     let start = text.match_indices(needle).nth(nth).expect("the needle is there").0;
     let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);

@@ -1,7 +1,7 @@
 //! Replaces single resources of a graph without compiling the others.
 //!
-//! Returns `None` if other resources may be affected. This is the case if a resource is added,
-//! removed or moved, or if it receives values from a different sender.
+//! The functions return `None` if other resources may be affected. This is the case if a resource
+//! is added, removed or moved, or if it receives values from a different sender.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
     replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))
 }
 
-/// The graph `old` with the new fields of these resources. `collected` must contain all resources
-/// from other hosts. `None` if other resources may be affected.
+/// Returns `old` with new fields for the collected resources. `collected` must list all collected
+/// resources, changed or not. Returns `None` if other resources may be affected.
 pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<Graph>> {
     let same = |one: &Collected| {
         old.vertices.get(&one.id).is_some_and(|before| {
@@ -32,7 +32,7 @@ pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<
     replace(old, changed.map(|one| collected_vertex(kind::all(), one).ok()))
 }
 
-/// The graph `old`, in which these vertices replace those with the same names.
+/// Returns a copy of `old` in which `vertices` replace the vertices with the same IDs.
 fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> Option<Arc<Graph>> {
     let mut changed = Vec::new();
     for after in vertices {
@@ -51,7 +51,7 @@ fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> 
 }
 
 fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
-    // The origin decides which resources wait for this one.
+    // Compare the origin too, because automatic edges depend on it.
     before.receives == after.receives
         && before.origin == after.origin
         && before.meta.autoedge == after.meta.autoedge

@@ -1,6 +1,6 @@
 //! Automatic edges: from the nearest managed directory to each path in it.
 //!
-//! They do not replace declared edges, and none is added that would close a cycle.
+//! An automatic edge never replaces a declared edge, and is left out if it would create a cycle.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -56,8 +56,8 @@ struct Managed<'a> {
 
 impl Managed<'_> {
     /// Whether the other resource may wait for this directory. A directory from another host delays
-    /// only resources from the same host. Otherwise, its failure would block local resources and
-    /// resources from third hosts.
+    /// only resources from the same host. Otherwise, one host's failing directory could block local
+    /// resources and the exports of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,
@@ -69,7 +69,7 @@ impl Managed<'_> {
     }
 }
 
-/// All resources that take part, sorted by ID.
+/// All resources that manage a path and have `autoedge` enabled, sorted by ID.
 fn managed(graph: &Graph) -> Vec<Managed<'_>> {
     let taking_part = graph.vertices.iter().filter(|(_, vertex)| vertex.meta.autoedge);
     let managed = taking_part.filter_map(|(id, vertex)| {
@@ -79,10 +79,11 @@ fn managed(graph: &Graph) -> Vec<Managed<'_>> {
     managed.collect()
 }
 
-/// The edges that follow from the paths and are not declared, as positions in `managed`.
+/// Returns the automatic edges as pairs of indices into `managed`. Leaves out edges that are
+/// already declared.
 fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
-    // The paths are clean, so they can be compared as text. A comparison of path components takes
-    // far longer.
+    // The paths are normalised, so they can be compared as text. A comparison of path components
+    // takes far longer.
     let mut directories: HashMap<&OsStr, usize> = HashMap::new();
     for (at, one) in managed.iter().enumerate().filter(|(_, one)| one.directory) {
         directories.entry(one.path.as_os_str()).or_insert(at);
@@ -101,17 +102,17 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
     managed.iter().enumerate().filter_map(ends).collect()
 }
 
-/// Sets of resources that would wait for each other if all wanted edges were added. Each cycle lies
-/// within one set, so only edges within a set are checked for cycles. Checking every edge would
-/// take quadratic time if many files follow a long chain.
+/// Sets of resources that would wait for each other if all automatic edges were added. Each cycle
+/// lies within one set, so only edges within a set are checked for cycles. Checking every edge
+/// would take quadratic time if many files depend on a long chain of resources.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);
 
 impl<'a> Tangles<'a> {
     fn of(graph: &'a Graph, wanted: impl Iterator<Item = Ends<'a>>) -> Self {
-        // Automatic edges alone always lead from a directory to its content, so they close no
-        // cycle.
+        // Without declared edges there is no cycle, since automatic edges always lead from a
+        // directory to its content.
         if graph.edges.is_empty() {
             return Tangles(BTreeMap::new());
         }

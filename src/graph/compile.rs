@@ -16,7 +16,7 @@ use crate::spec::ReceiveSpec;
 /// A graph, and messages about omitted parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compiled {
-    /// Ready for the engine.
+    /// The graph, ready for the engine.
     pub graph: Graph,
     /// Omitted resources from other hosts, with the reasons; for the status and the log.
     pub messages: Vec<String>,
@@ -30,7 +30,7 @@ pub fn compile(program: &Program, collected: &[Collected]) -> Result<Compiled, V
     compile_with(kind::all(), program, collected)
 }
 
-/// [`compile`] with these kinds.
+/// Like [`compile`], but supports only the resource kinds in `kinds`.
 pub fn compile_with(
     kinds: &[&Kind],
     program: &Program,
@@ -61,7 +61,7 @@ pub fn compile_with(
     Ok(compiled)
 }
 
-/// The vertex for a resource of the file.
+/// Builds the vertex for a resource that the graph file declares.
 pub(super) fn local_vertex(
     kinds: &[&Kind],
     spec: &ResourceSpec,
@@ -78,8 +78,8 @@ pub(super) fn local_vertex(
     })
 }
 
-/// The resource without memory of earlier runs. If it was in the previous graph, [`Graph::keep`]
-/// restores that memory.
+/// Returns the resource without any state from earlier runs. If the resource is unchanged since the
+/// previous graph, [`Graph::keep`] restores that state.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
@@ -108,7 +108,8 @@ fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<
     Ok(())
 }
 
-/// The vertex for a resource from other hosts. The error is empty if its kind is unknown.
+/// Builds the vertex for a collected resource. If the resource's kind is unknown, the error is an
+/// empty list.
 pub(super) fn collected_vertex(
     kinds: &[&Kind],
     one: &Collected,
@@ -123,7 +124,7 @@ pub(super) fn collected_vertex(
     })
 }
 
-/// All edges of the file: those under `edges`, and one from each sender to its receiver.
+/// Returns the edges listed under `edges`, plus an edge from sender to receiver for each `recv`.
 pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
     let hidden = |spec: &ResourceSpec| spec.export.as_ref().is_some_and(|export| export.hidden);
     let receivers = program.resources.iter().filter(|spec| !hidden(spec));

@@ -1,6 +1,6 @@
 //! Finds cycles among declared edges, and names all their members.
 //!
-//! The ends need not exist: an edge from a resource to itself is wrong in any case.
+//! The resources that an edge names need not exist, since a cycle is an error either way.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -30,14 +30,15 @@ pub fn declared_cycles(edges: &[EdgeSpec]) -> Vec<Diagnostic> {
         let from = *nodes.entry(&edge.from).or_insert_with(|| graph.add_node(&edge.from));
         let to = *nodes.entry(&edge.to).or_insert_with(|| graph.add_node(&edge.to));
         graph.add_edge(from, to, edge);
-        // Nodes are numbered in the order in which the ends appear.
+        // Nodes are numbered in order of appearance. If every edge leads to a higher number, there
+        // is no cycle.
         forwards &= from < to;
     }
     if forwards {
         return found;
     }
-    // petgraph's version of Tarjan's algorithm is recursive, so a long chain would overflow the
-    // stack.
+    // Use Kosaraju's algorithm. petgraph's version of Tarjan's algorithm is recursive, so a long
+    // chain would overflow the stack.
     let tangled = kosaraju_scc(&graph).into_iter().filter(|members| members.len() > 1);
     found.extend(tangled.filter_map(|members| tangle(&graph, &members)));
     found
@@ -72,7 +73,7 @@ fn tangle(graph: &Edges<'_>, members: &[NodeIndex]) -> Option<Diagnostic> {
     Some(found)
 }
 
-/// The highest number of edges of a cycle that are shown with their positions.
+/// The maximum number of edges whose positions a cycle error shows.
 const SHOWN_EDGES: usize = 20;
 
 /// The members of a shortest cycle through `start`.

@@ -1,15 +1,15 @@
 //! Relative paths of input files in a graph file, such as `source: files/motd`.
 //!
-//! The text of a graph file does not tell where its directory is. So a program is read with its
-//! relative paths, and [`ResourceSpec::locate`] replaces them before the resources are used.
+//! The parser does not know the directory of the graph file, so it keeps these paths relative.
+//! [`ResourceSpec::locate`] makes them absolute before the resources are used.
 
 use crate::diag::Diagnostic;
 use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// Finds the absolute path of an input file. The argument is relative and clean, and keeps its
-/// trailing slash. The error describes why there is none.
+/// Finds the absolute path of an input file. The argument is a normalised relative path, with its
+/// trailing slash if it had one. The error says why the path cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {
@@ -26,7 +26,7 @@ impl ResourceSpec {
                 // the field.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message = format!("{}: `{field}` of an export is a relative path", self.id);
-                    let help = "the hosts that collect it may not have this file; use `content`";
+                    let help = "collecting hosts may not have this file; use `content`";
                     let place = self.place(Some(field));
                     let found_here = Diagnostic::warning(place, message).with_help(help);
                     found.push(found_here);
@@ -34,10 +34,10 @@ impl ResourceSpec {
                 }
                 true => Err((
                     format!("`{field}` of an export is a relative path"),
-                    "the hosts that collect it may not have this file; use `content`",
+                    "collecting hosts may not have this file; use `content`",
                 )),
                 false => replaced(value, &|path| path_of(&inside(path)?)).map_err(|why| {
-                    (format!("`{field}`: {why}"), "correct the path, or write an absolute one")
+                    (format!("`{field}`: {why}"), "correct the path, or use an absolute path")
                 }),
             };
             match path {
@@ -59,7 +59,7 @@ impl ResourceSpec {
         found
     }
 
-    /// Whether other hosts get this field as it is.
+    /// Whether this field is exported with its value unchanged.
     fn publishes(&self, field: &str) -> bool {
         self.export.as_ref().is_some_and(|export| {
             let terms = &export.terms;
@@ -73,13 +73,13 @@ impl ResourceSpec {
 /// resource, so these paths cannot collide with the path of a resource.
 pub(super) const SOMEWHERE: &str = "/.../";
 
-/// The same fields with absolute paths in place of relative ones, to check the other fields.
-/// `None` if no path is relative.
+/// Returns the fields with each relative path placed below [`SOMEWHERE`], so that the resource can
+/// be validated early. Returns `None` if no path is relative.
 pub(super) fn provisional(kind: &Kind, fields: &Fields) -> Option<Fields> {
     let relative = relative_inputs(kind, fields);
     let mut checked = (!relative.is_empty()).then(|| fields.clone())?;
     for field in relative {
-        // `locate` reports a path that leaves the directory of the graph file.
+        // Ignore `../` here. `locate` later reports paths that leave the graph file's directory.
         let absolute = |path: &str| Ok(SOMEWHERE.to_owned() + &path.replace("../", ""));
         if let Some(Ok(value)) = fields.get(field).map(|value| replaced(value, &absolute)) {
             checked.insert(field, value);
@@ -112,7 +112,7 @@ fn replaced(value: &Value, path_of: PathOf<'_>) -> Result<Value, String> {
     }
 }
 
-/// The shortest form of a relative path, which must stay in its directory.
+/// Normalises a relative path. Fails if the path leads out of the graph file's directory.
 fn inside(path: &str) -> Result<String, String> {
     let clean = kind::file::clean(path);
     if clean == ".." || clean.starts_with("../") {

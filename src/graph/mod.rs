@@ -26,10 +26,10 @@ pub use rank::ranks;
 
 pub use self::automatic_edges::add as add_automatic_edges;
 
-/// Resources and their order. The edges refer only to existing vertices, and close no cycle.
+/// Resources and their order. The edges refer only to existing vertices, and form no cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Graph {
-    /// The name in the file.
+    /// The graph's name, from the `graph` key of the file.
     pub name: String,
     /// All resources that apply on this host.
     pub vertices: BTreeMap<ResourceId, Arc<Vertex>>,
@@ -37,25 +37,25 @@ pub struct Graph {
     pub edges: BTreeMap<(ResourceId, ResourceId), Edge>,
 }
 
-/// One resource of the graph. Comparisons leave out the built resource.
+/// One resource of the graph. `==` ignores the `resource` field.
 #[derive(Clone)]
 pub struct Vertex {
     /// Kind and name.
     pub id: ResourceId,
-    /// The kind's own fields.
+    /// The fields that are specific to the resource's kind.
     pub fields: Fields,
-    /// Its meta parameters.
+    /// The resource's meta parameters.
     pub meta: Arc<Meta>,
-    /// Fields whose values other resources send.
+    /// The fields that receive their values from other resources (`recv`).
     pub receives: BTreeMap<String, Receive>,
-    /// Where it comes from.
+    /// Whether the resource is local or collected.
     pub origin: Origin,
-    /// The built resource, which watches and runs.
+    /// The implementation that checks and applies the resource, built from `fields`.
     pub resource: Arc<dyn Resource>,
 }
 
 impl fmt::Debug for Vertex {
-    /// Omits the values, because those from other hosts may have been sealed.
+    /// Omits the field values, because collected values may be decrypted secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Vertex")
             .field("id", &self.id)
@@ -80,19 +80,19 @@ impl Eq for Vertex {}
 /// Where a resource comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// This host's own file.
+    /// This host's graph file declares the resource.
     Local,
-    /// Other hosts export it.
+    /// The resource was collected from exports.
     Collected {
         /// The hosts that export the resource with the same values.
         from: Vec<HostName>,
-        /// The directory that it must not leave, if there is one.
+        /// The directory that the resource's paths must stay in, if the collect rule sets one.
         within: Option<Arc<Path>>,
     },
 }
 
 impl Origin {
-    /// The directory that the resource must not leave, if there is one.
+    /// The directory that the resource's paths must stay in, if the collect rule sets one.
     pub fn within(&self) -> Option<Arc<Path>> {
         match self {
             Origin::Local => None,
@@ -101,7 +101,8 @@ impl Origin {
     }
 }
 
-/// An edge's data. Equal edges are the same edge across two graphs.
+/// The attributes of an edge. When two graphs are compared, an edge with equal attributes counts as
+/// unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edge {
     /// Whether a change of the first resource refreshes the second.
@@ -115,9 +116,9 @@ pub struct Edge {
 /// Where an edge comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EdgeOrigin {
-    /// It is declared in the file.
+    /// The graph file declares the edge.
     Declared,
-    /// It follows from the paths of the resources.
+    /// The edge leads from a managed directory to a path inside it.
     Automatic,
 }
 

@@ -1,4 +1,4 @@
-//! The input of a graph: the content of a file, and the resources from other hosts.
+//! The inputs for compiling a graph: the parsed graph file and the collected resources.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use crate::kind::{self, FieldError, Kind, Resource};
 use crate::matching::{ThisHost, is_among};
 use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec};
 
-/// The built resource, if the kind has already built it from its fields.
+/// A cache for the resource implementation that a kind builds from the fields.
 ///
-/// It is passed on with the resource from the text to the graph, so that it is built only once. If
-/// a copy of the resource gets other fields, it is built again. The built resource depends only on
-/// the fields, so it is not compared.
+/// The cache is passed from the parser to the graph, so that each resource is built only once.
+/// Changing the fields invalidates the cache. `==` ignores the cache, because its content depends
+/// only on the fields.
 #[derive(Clone, Default)]
 pub struct Built(Option<(Fields, Arc<dyn Resource>)>);
 
@@ -42,13 +42,13 @@ impl PartialEq for Built {
 impl Eq for Built {}
 
 impl fmt::Debug for Built {
-    /// Omits the resource, because it may contain sealed data.
+    /// Omits the resource, because it may contain decrypted secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Built").field(&self.0.is_some()).finish()
     }
 }
 
-/// A mistake that a kind found in a resource.
+/// A mistake that was found while validating a resource's fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldMistake {
     /// The field with the mistake, or `None` if it concerns the whole resource.
@@ -62,39 +62,40 @@ pub struct FieldMistake {
 pub struct ResourceSpec {
     /// Kind and name, without the export mark `@@`.
     pub id: ResourceId,
-    /// The kind's own fields.
+    /// The fields that are specific to the resource's kind.
     pub fields: Fields,
-    /// Its meta parameters.
+    /// The resource's meta parameters.
     pub meta: Arc<Meta>,
-    /// Fields whose values other resources send, by field.
+    /// The fields that receive their values from other resources (`recv`), by field name.
     pub receives: BTreeMap<String, ReceiveSpec>,
-    /// Its export settings, if it is published.
+    /// The export settings, if the resource is exported.
     pub export: Option<Export>,
-    /// The hosts on which it exists. `None` means all hosts.
+    /// The hosts that this declaration applies to. `None` means all hosts.
     pub hosts: Option<Arc<HostSelector>>,
-    /// The position of its name in the file.
+    /// The position of the resource's name in the graph file.
     pub span: Span,
-    /// The positions of field values in the file, if the fields come from there.
+    /// The positions of the field values in the graph file. Empty if the resource has another
+    /// source.
     pub field_spans: Vec<(&'static str, Span)>,
     /// The built resource. Empty if the resource is only exported.
     pub built: Built,
 }
 
 impl ResourceSpec {
-    /// The position of this field's value in the file, or else that of the resource's name.
+    /// Returns the position of this field's value, or of the resource's name if the field has no
+    /// position.
     pub fn place(&self, field: Option<&str>) -> Span {
         let mut places = self.field_spans.iter();
         let found = places.find(|(name, _)| Some(*name) == field);
         found.map_or(self.span, |(_, span)| *span)
     }
 
-    /// Builds the resource and stores the result. Returns every mistake that the kind finds in the
-    /// fields, and none if the kind is unknown. A resource with `hosts` is not stored but built
-    /// again when needed. Otherwise, a file for a whole site would keep the resources of all hosts
-    /// in memory.
+    /// Builds the resource and caches the result. Returns all mistakes in the fields, or an empty
+    /// list if the kind is unknown. A resource with `hosts` is not cached. Otherwise, a file for a
+    /// whole site would keep the resources of all hosts in memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
-        // A relative path is valid, but the resource needs the absolute one: see `locate`.
+        // Validate with placeholders for relative paths. `locate` sets the real paths later.
         let provisional = inputs::provisional(kind, &self.fields);
         match self.build_as(kind, provisional.as_ref().unwrap_or(&self.fields)) {
             Ok(resource) => {
@@ -136,7 +137,7 @@ impl ResourceSpec {
         })
     }
 
-    /// The warnings of its kind about its fields.
+    /// Returns the warnings about this resource's fields.
     pub fn doubts(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         let found = kind.doubts(&self.id, &self.fields).into_iter();
@@ -153,7 +154,7 @@ impl ResourceSpec {
         FieldMistake { field, diagnostic: Diagnostic { help, ..found } }
     }
 
-    /// Whether it exists on this host.
+    /// Whether the resource's `hosts` selector includes this host.
     pub fn exists_on(&self, host: &ThisHost) -> bool {
         self.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &host.host, &host.labels))
     }
@@ -168,9 +169,9 @@ fn find<'a>(kinds: &[&'a Kind], id: &ResourceId) -> Option<&'a Kind> {
 pub struct EdgeSpec {
     /// A label. It need not be unique.
     pub name: Option<String>,
-    /// Runs first.
+    /// The resource that runs first.
     pub from: ResourceId,
-    /// Runs after `from` succeeded.
+    /// The resource that runs after `from` has succeeded.
     pub to: ResourceId,
     /// A change in `from` refreshes `to`.
     pub notify: bool,
@@ -180,7 +181,7 @@ pub struct EdgeSpec {
     pub to_span: Span,
 }
 
-/// The content of a whole file.
+/// A parsed graph file.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Program {
     /// The name of the graph.
@@ -194,7 +195,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// The program without parts that exist on other hosts only.
+    /// Returns the program without the resources and rules whose `hosts` exclude this host.
     pub fn on_host(&self, host: &ThisHost) -> Cow<'_, Program> {
         let rule = |one: &CollectRule| match one {
             CollectRule::Legacy { .. } => true,
@@ -212,8 +213,7 @@ impl Program {
         Cow::Owned(program)
     }
 
-    /// A name in a list of hosts that differs from the name of this host only in upper and lower
-    /// case.
+    /// Finds a name in a `hosts` list that would match this host if case were ignored.
     pub fn name_in_other_case(&self, host: &ThisHost) -> Option<&str> {
         let rules = self.collect.iter().filter_map(|one| match one {
             CollectRule::Full(rule) => rule.hosts.as_ref(),
@@ -231,30 +231,31 @@ impl Program {
     }
 }
 
-/// A resource collected from other hosts, after rules and consents were applied.
+/// A collected resource, after its collect rule has rewritten it and checked it against `allow`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collected {
-    /// Its kind, and its name on this host.
+    /// The resource's kind, and its name on this host.
     pub id: ResourceId,
-    /// Its fields, as the collect rule has rewritten them.
+    /// The resource's fields, as the collect rule has rewritten them.
     pub fields: Fields,
-    /// Its meta parameters. They come from the rule, never from the exporting host.
+    /// The resource's meta parameters. They come from the rule, never from the exporting host.
     pub meta: Arc<Meta>,
-    /// The exporting hosts; several if they agree.
+    /// The exporting hosts. Several hosts are listed if they export the same values.
     pub from: Vec<HostName>,
-    /// The ID of the rule that collected the resource, unless it is a legacy rule.
+    /// The ID of the rule that collected the resource. `None` for a rule in mgmt's format.
     pub rule: Option<Arc<str>>,
-    /// The directory that the resource is confined to, if any. The path is clean and absolute.
+    /// The directory that the resource is confined to, if any. The path is normalised and absolute.
     pub within: Option<Arc<Path>>,
-    /// Whether its export was withdrawn. Its fields then undo the resource, and are applied once.
+    /// Whether the export was withdrawn. If so, `fields` describes how to remove the resource, and
+    /// is applied once.
     pub gone: bool,
     /// The built resource.
     pub built: Built,
 }
 
 impl Collected {
-    /// The built resource. Builds it now if that has not happened yet. The error is empty if the
-    /// kind is unknown.
+    /// The built resource. Builds it now if that has not happened yet. The error is an empty list
+    /// if the kind is unknown.
     pub(super) fn built_with(&self, kinds: &[&Kind]) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
         match self.built.of(&self.fields) {
             Some(built) => Ok(Arc::clone(built)),
@@ -264,7 +265,7 @@ impl Collected {
 }
 
 impl fmt::Debug for Collected {
-    /// Omits the values, because they may have been sealed.
+    /// Omits the field values, because they may be decrypted secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Collected")
             .field("id", &self.id)

@@ -1,6 +1,6 @@
 //! The rank of each resource: the length of the longest path to it.
 //!
-//! A cycle is reported elsewhere, as an error of the file.
+//! This module does not report cycles; [`super::declared_cycles`] does.
 
 /// For each of `n` vertices, the length of the longest path to it from a vertex without
 /// predecessors. The edges lead from the first to the second vertex. A vertex in a cycle keeps the

@@ -279,7 +279,7 @@ fn edges() -> impl Strategy<Value = Vec<(usize, usize)>> {
 
 const NAMES: [&str; 9] = ["/a/", "/a/b/", "/a/b/c", "/a/b/d/", "/a/b/d/e", "/a/f", "x", "y", "z"];
 
-/// Whether a path along the edges leads back to its start. This is a plain search, for comparison.
+/// Whether the edges form a cycle. This is a simple reference implementation.
 fn has_cycle(edges: &[(usize, usize)]) -> bool {
     let mut after = [[false; 9]; 9];
     for (from, to) in edges {
@@ -322,7 +322,7 @@ proptest! {
                 let mut ends = note.split(['[', ']']).skip(1).step_by(2);
                 let mut end = || ends.next().and_then(|end| NAMES.iter().position(|it| *it == end));
                 let (from, to) = (end().unwrap(), end().unwrap());
-                prop_assert!(path(&all, to, from), "{} for nothing", note);
+                prop_assert!(path(&all, to, from), "{}, but there is no cycle", note);
             }
             for (at, name) in NAMES.iter().enumerate().take(6).skip(1) {
                 let into = all.iter().filter(|(_, to)| *to == at).count();
@@ -354,7 +354,8 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // The command runs only at a refresh. Before its first run, it sends its fallback.
+    // The command runs only at a refresh. Until then, the resource sends the fallback in
+    // `send_stdout`.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

@@ -12,10 +12,10 @@ const BENDS_MAX: usize = 20_000;
 /// sweeps hardly improve the picture.
 const SWEEPS: usize = 6;
 
-/// The positions of resources and edges, in points.
+/// The vertical positions of resources and edges, in points.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Layout {
-    /// The centre of each resource, from the top.
+    /// For each resource, the distance from the top of the picture to its centre.
     pub(super) y: Vec<f64>,
     /// For each edge, in input order, the heights at which it crosses the columns between its ends.
     pub(super) bends: Vec<Vec<f64>>,
@@ -25,14 +25,15 @@ pub(super) struct Layout {
 
 /// A resource, or the place where an edge passes a column.
 struct Spot {
-    /// How much room it needs from top to bottom.
+    /// The vertical space that the spot needs.
     height: f64,
     before: Vec<usize>,
     after: Vec<usize>,
     y: f64,
 }
 
-/// Places resources with these ranks and heights, ordered by these edges.
+/// Computes the layout. `ranks` gives each resource's column, `heights` gives its height, and
+/// `edges` determine the order within each column.
 pub(super) fn place(ranks: &[usize], heights: &[f64], edges: &[(usize, usize)]) -> Layout {
     let mut spots: Vec<Spot> = heights.iter().map(|height| spot(*height)).collect();
     let mut columns: Vec<Vec<usize>> =

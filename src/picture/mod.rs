@@ -19,13 +19,13 @@ pub use mermaid::mermaid;
 pub use svg::svg;
 pub use text::text;
 
-/// The version of the JSON form. Keys are only ever added.
+/// The version of the JSON format. Later releases may add keys, but never remove them.
 const VERSION: u32 = 1;
 
 /// A graph prepared for display. `quorate graph --format json` prints this structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Picture {
-    /// The version of this form, 1.
+    /// The version of the JSON format, currently 1.
     pub v: u32,
     /// The name of the graph.
     pub graph: String,
@@ -42,13 +42,13 @@ pub struct Node {
     pub id: String,
     /// The kind.
     pub kind: String,
-    /// The name, without any export mark.
+    /// The name, without the `@@` of an export.
     pub name: String,
     /// Whether and why this host applies the resource.
     pub standing: Standing,
-    /// Other hosts can collect it.
+    /// Whether this host exports the resource.
     pub exported: bool,
-    /// The hosts that export it, when it was collected.
+    /// The hosts that export the resource. Empty unless the resource was collected.
     pub from: Vec<String>,
     /// The state of the resource in a running agent. Null if the picture shows a graph file.
     pub state: Option<String>,
@@ -79,7 +79,7 @@ pub struct Link {
     pub automatic: bool,
     /// Whether a change in `from` refreshes `to`.
     pub notify: bool,
-    /// The label in the file.
+    /// The edge's `name` in the graph file.
     pub name: Option<String>,
 }
 

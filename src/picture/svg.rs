@@ -1,6 +1,8 @@
-//! A graph as an SVG picture: columns in the order of the runs, from left to right.
+//! Renders a graph as SVG. Resources are arranged from left to right in the order in which they
+//! run.
 //!
-//! Its text can be selected and searched. It contains no scripts and no references to other files.
+//! The text in the SVG can be selected and searched. The SVG contains no scripts and no references
+//! to other files.
 
 use std::fmt::Write;
 
@@ -8,7 +10,7 @@ use super::{Ends, Node, Picture, Standing, layout, plain};
 
 /// The width of one character in a 12-point monospace font.
 const CHAR: f64 = 7.3;
-/// The longest label in columns; the whole name is in the tooltip.
+/// The maximum width of a label, in characters. The tooltip shows the full name.
 const LABEL_MAX: usize = 48;
 /// The space between the border of a box and its text.
 const PADDING: f64 = 8.0;
@@ -37,7 +39,7 @@ text { font: 12px ui-monospace, Menlo, Consolas, 'DejaVu Sans Mono', monospace; 
 /// The states that have a colour.
 const COLOURED: [&str; 6] = ["ok", "failed", "blocked", "running", "pending", "would-change"];
 
-/// A box with its place.
+/// The box of a resource, with its position and size.
 struct Placed<'a> {
     node: &'a Node,
     lines: Vec<String>,

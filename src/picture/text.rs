@@ -1,4 +1,4 @@
-//! A graph as lines of text, in an order in which it can run.
+//! Renders a graph as text. Each resource is listed after the resources that it waits for.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -9,12 +9,12 @@ use std::sync::{Arc, LazyLock};
 
 use super::Value;
 
-/// A field: its name, which usually comes from a kind's table, and its value.
+/// A field's name and value. The name is usually borrowed from the kind's static field table.
 type Field = (Cow<'static, str>, Value);
 
 /// The fields of a resource, sorted by name. Absent fields, and those that are null in the file,
-/// are not included. Copies share their content until one of them is changed, because the program
-/// and the graph contain the same fields of up to ten thousand resources.
+/// are not included. Clones are copy-on-write. This saves memory, because the program and the graph
+/// hold the same fields for up to ten thousand resources.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fields(Arc<Vec<Field>>);
 
@@ -38,8 +38,7 @@ impl Fields {
         Fields(Arc::new(Vec::with_capacity(fields)))
     }
 
-    /// Whether both share one copy, because neither has changed since one was cloned from the
-    /// other.
+    /// Whether `self` and `other` are unmodified clones that share one allocation.
     pub fn is_copy_of(&self, other: &Fields) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -59,7 +58,7 @@ impl Fields {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value)
     }
 
-    /// Whether there is this field.
+    /// Whether a field with this name exists.
     pub fn contains_key(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
@@ -92,17 +91,17 @@ impl Fields {
         Arc::make_mut(&mut self.0).retain_mut(|(name, value)| keep(name, value));
     }
 
-    /// All fields in the order of names.
+    /// All fields, sorted by name.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &Value)> {
         self.0.iter().map(|(name, value)| (&**name, value))
     }
 
-    /// All names in their order.
+    /// All field names, sorted.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.0.iter().map(|(name, _)| &**name)
     }
 
-    /// All values in the order of names.
+    /// All values, sorted by field name.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &Value> {
         self.0.iter().map(|(_, value)| value)
     }

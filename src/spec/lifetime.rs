@@ -1,4 +1,4 @@
-//! How long an export lives, as text and as a value.
+//! Parses and formats the lifetime of an export.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 /// How long an export lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lifetime {
-    /// As long as its host is present.
+    /// The export lasts while the exporting agent is connected to the store.
     Session,
-    /// Until it is withdrawn.
+    /// The export lasts until it is withdrawn.
     Permanent,
-    /// As long as its host is present, plus this number of seconds.
+    /// The export expires this many seconds after the exporting agent has disconnected.
     For(u64),
 }
 
@@ -24,7 +24,7 @@ pub fn seconds(text: &str) -> Option<u64> {
     count.parse::<u64>().ok().filter(|_| digits)?.checked_mul(*unit)
 }
 
-/// Parses a duration as [`seconds`] does, or in milliseconds: `300ms`.
+/// Parses a duration as [`seconds`] does, but also accepts milliseconds, such as `300ms`.
 pub fn duration(text: &str) -> Option<Duration> {
     match text.strip_suffix("ms") {
         Some(digits) if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -36,7 +36,7 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Lifetime {
-    /// The shortest duration in seconds. The agent must be able to renew a lease within it.
+    /// The shortest lifetime in seconds. It leaves the agent enough time to renew the lease.
     pub const SECONDS_MIN: u64 = 10;
     /// The longest duration in seconds: thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;

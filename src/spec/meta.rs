@@ -1,6 +1,6 @@
 //! Meta parameters: how the engine treats a resource, whatever its kind.
 //!
-//! A rate is stored as the time between two events, so that all values can be compared.
+//! A rate is stored as the `Duration` between two events, because a float would not implement `Eq`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use thiserror::Error;
 pub struct Meta {
     /// Check only; never change anything.
     pub noop: bool,
-    /// How often a failed run is repeated without a new event.
+    /// How many times a failed run is retried without a new event.
     pub retry: Retry,
     /// Whether a successful run resets the number of retries.
     pub retryreset: bool,
@@ -25,9 +25,9 @@ pub struct Meta {
     pub limit: Option<Limit>,
     /// Locks that the resource holds during a run, sorted and without duplicates.
     pub sema: Vec<Semaphore>,
-    /// Whether a new graph restarts the resource if it has failed.
+    /// Whether the resource is restarted after a failure when a new graph is loaded.
     pub rewatch: bool,
-    /// The longest duration of one run.
+    /// The time limit for one run.
     pub timeout: Option<Duration>,
     /// Whether the resource takes part in automatic edges.
     pub autoedge: bool,
@@ -86,7 +86,7 @@ impl fmt::Debug for Meta {
     }
 }
 
-/// How often a failed run is repeated.
+/// How many times a failed run is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
     /// This number of times.
@@ -105,26 +105,26 @@ pub struct Limit {
     pub burst: u32,
 }
 
-/// The longest time between two events: about 136 years. Even a burst of such intervals does not
-/// overflow.
+/// The longest time between two events: about 136 years. Multiplying this time by any `burst`
+/// cannot overflow.
 const RAREST: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Limit {
-    /// Allows `rate` events per second on average, and `burst` at once. Returns `None` if that
-    /// limits nothing. The rate must be above zero.
+    /// Allows `rate` events per second on average, and `burst` at once. Returns `None` if the rate
+    /// is infinite. The rate must be above zero.
     pub fn per_second(rate: f64, burst: u32) -> Option<Limit> {
         if !rate.is_finite() {
             return None;
         }
-        // Times above a century or below a nanosecond are cut to these limits.
+        // Clamp the interval to the range from one nanosecond to `RAREST`.
         let every = Duration::try_from_secs_f64(rate.recip()).unwrap_or(RAREST);
         let every = every.clamp(Duration::from_nanos(1), RAREST);
         Some(Limit { every, burst: burst.max(1) })
     }
 }
 
-/// A lock that at most `count` runs can hold at once. The whole text is its identity, so `a` and
-/// `a:1` are two locks.
+/// A lock that at most `count` runs can hold at once. The count is part of the lock's name, so `a`
+/// and `a:1` are different locks.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Semaphore {
     name: Arc<str>,
@@ -146,7 +146,7 @@ pub enum SemaphoreError {
 }
 
 impl Semaphore {
-    /// Parses `NAME`, a lock for one run at a time, or `NAME:COUNT`.
+    /// Parses `NAME` or `NAME:COUNT`. The default count is 1.
     pub fn parse(text: &str) -> Result<Self, SemaphoreError> {
         let (name, count) = match text.rsplit_once(':') {
             Some((name, count)) => (name, Some(count)),
@@ -171,17 +171,18 @@ impl Semaphore {
         Ok(Semaphore { name: text.into(), count })
     }
 
-    /// The lock without a name that every resource holds. It limits how many resources run at once.
+    /// Creates the unnamed lock that limits how many resources run at once. Every resource holds
+    /// this lock while it runs.
     pub fn anonymous(count: u32) -> Self {
         Semaphore { name: format!(":{count}").into(), count: count.max(1) }
     }
 
-    /// The whole text.
+    /// The lock's name as written, including any `:COUNT`.
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    /// How many runs can hold it at once. At least one.
+    /// How many runs can hold the lock at once. At least one.
     pub fn count(&self) -> u32 {
         self.count
     }

@@ -1,6 +1,7 @@
-//! The parts of a graph file as values: fields, meta parameters, lifetimes and collect rules.
+//! The data types for the parts of a graph file: fields, meta parameters, lifetimes and collect
+//! rules.
 //!
-//! The store has its own format for them: see `exchange::records`.
+//! The store uses a separate format for this data: see `exchange::records`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub enum Value {
     Bool(bool),
     /// A whole number.
     Int(i64),
-    /// Text; for unquoted scalars the raw text of the file (`0741` stays `0741`).
+    /// Text. An unquoted scalar keeps its spelling, so `0741` stays `0741`.
     Str(String),
     /// A list.
     List(Vec<Value>),
@@ -35,9 +36,9 @@ pub enum Value {
 /// How a resource is published to other hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// Published without being applied here; `@@` means this.
+    /// Whether the resource is only exported and not applied on this host, as with `@@`.
     pub hidden: bool,
-    /// All other terms. Most exports use the default ones.
+    /// The other export settings. Most exports use the defaults.
     pub terms: Arc<Terms>,
 }
 
@@ -52,18 +53,18 @@ impl Default for Export {
 pub struct Receive {
     /// The resource that sends the value. It runs first.
     pub from: ResourceId,
-    /// The name of the value on that resource.
+    /// The name under which `from` sends the value, such as `stdout`.
     pub key: String,
 }
 
-/// [`Receive`] as declared.
+/// A [`Receive`] with its positions in the graph file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiveSpec {
     /// Where the value comes from.
     pub receive: Receive,
-    /// Where the field is named.
+    /// The position of the receiving field's name.
     pub span: Span,
-    /// Where the sender is named.
+    /// The position of the sender's name.
     pub from_span: Span,
 }
 
@@ -73,9 +74,10 @@ pub enum CollectRule {
     /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind. A
     /// non-empty pattern replaces the directory of a `file`.
     Legacy {
-        /// The kind that it selects.
+        /// The resource kind that the rule selects.
         kind: String,
-        /// The directory that replaces the exported one, with a final slash.
+        /// The directory for collected files, with a trailing slash. It replaces the directory in
+        /// the exported path.
         pattern: Option<String>,
         /// The position of the rule in the file.
         span: Span,

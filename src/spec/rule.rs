@@ -1,5 +1,5 @@
-//! A collect rule in its full form, as declared. Its patterns and templates are texts here;
-//! `matching` compiles them.
+//! A collect rule in quorate's own format, as declared. Patterns and templates are stored as
+//! strings; the `matching` module compiles them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,37 +11,37 @@ use super::{Meta, Value};
 use crate::diag::Span;
 use crate::ident::ResourceId;
 
-/// One rule.
+/// A collect rule that can filter and rewrite exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullRule {
-    /// The name in messages and references: the value of `rule`, or else the position,
-    /// `collect[2]`.
+    /// The rule's name in messages and references. This is the value of `rule`, or the position of
+    /// an unnamed rule, such as `collect[2]`.
     pub id: Arc<str>,
-    /// The hosts on which the rule exists. `None` means all hosts.
+    /// The hosts that use the rule. `None` means all hosts.
     pub hosts: Option<HostSelector>,
-    /// The kinds that it selects.
+    /// The resource kinds that the rule selects.
     pub kinds: Vec<String>,
-    /// The channels that it selects from.
+    /// The channels that the rule selects exports from.
     pub channels: Vec<String>,
-    /// Whether it selects exports of its own host.
+    /// Whether the rule selects the collecting host's own exports.
     pub own: Own,
-    /// The condition for the exports that it selects.
+    /// The condition that an export must meet to be selected.
     pub filter: Where,
-    /// Whether later rules skip the exports that it selects.
+    /// Whether later rules skip the exports that this rule selects.
     pub last: bool,
-    /// The exported fields that it keeps.
+    /// The exported fields that the rule keeps.
     pub take: Take,
-    /// The template for the name on this host.
+    /// The template for the collected resource's name on this host.
     pub name: Option<String>,
-    /// The directory that replaces the exported one, like `pattern` in a legacy rule.
+    /// The directory that replaces the directory in an exported path, like `pattern` in mgmt.
     pub into: Option<String>,
-    /// Fields that it sets. The texts in them are templates.
+    /// Fields that the rule sets. Their string values are templates.
     pub set: BTreeMap<String, Value>,
-    /// Fields that it removes.
+    /// Fields that the rule removes.
     pub unset: Vec<String>,
-    /// The meta parameters of its resources.
+    /// The meta parameters of the collected resources.
     pub meta: Arc<Meta>,
-    /// The directory that no path may leave.
+    /// The directory that all paths of the collected resources must stay in.
     pub within: Option<String>,
     /// The risky effects that the rule explicitly allows.
     pub allow: BTreeSet<Consent>,
@@ -51,16 +51,16 @@ pub struct FullRule {
     pub gone: Gone,
     /// The expected number of exports.
     pub expect: Expect,
-    /// How long it waits for more changes. `None` means that it applies changes immediately.
+    /// How long the rule waits for more changes. With `None`, it applies changes immediately.
     pub wait: Option<Wait>,
-    /// Resources that run before those of this rule.
+    /// Resources that run before the collected resources.
     pub after: Vec<Reference>,
-    /// Resources that run after those of this rule.
+    /// Resources that run after the collected resources.
     pub before: Vec<Reference>,
-    /// Resources that run after the collected resources, and are refreshed when one of them
-    /// changes.
+    /// Resources that run after the collected resources, and are refreshed when a collected
+    /// resource changes.
     pub notify: Vec<Reference>,
-    /// If set, the rule makes one resource from all exports, instead of one from each.
+    /// If set, the rule combines all selected exports into a single resource.
     pub gather: Option<Gather>,
     /// The position of the rule in the file.
     pub span: Span,
@@ -79,7 +79,8 @@ impl FullRule {
 }
 
 impl FullRule {
-    /// A rule that collects all exports of these kinds in the default channel without changes.
+    /// Creates a rule that collects all exports of these kinds from the default channel, and does
+    /// not rewrite them.
     pub fn new(id: &str, kinds: Vec<String>, span: Span) -> Self {
         FullRule {
             id: id.into(),
@@ -109,25 +110,25 @@ impl FullRule {
         }
     }
 
-    /// The name in a message: `rule vhosts`, or `collect[2]` for a rule without a name.
+    /// The rule's name for messages, such as `rule vhosts`, or `collect[2]` for an unnamed rule.
     pub fn label(&self) -> String {
         label(&self.id)
     }
 }
 
-/// The name in a message for the rule with this ID.
+/// Formats a rule ID for messages.
 pub fn label(id: &str) -> String {
     if id.starts_with("collect[") { id.to_owned() } else { format!("rule {id}") }
 }
 
-/// Whether a rule selects exports of its own host.
+/// Whether a rule selects the collecting host's own exports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Own {
-    /// Own exports and those of other hosts.
+    /// Exports of all hosts, including this host.
     Include,
     /// Only exports of other hosts.
     Exclude,
-    /// Only own exports.
+    /// Only exports of this host.
     Only,
 }
 
@@ -140,15 +141,15 @@ pub enum Where {
     Any(Vec<Where>),
     /// This condition is false.
     Not(Box<Where>),
-    /// The name it is published under.
+    /// The export's published name matches.
     Name(Matcher),
-    /// The host that exports it.
+    /// The name of the exporting host matches.
     Host(Matcher),
-    /// A label of the export.
+    /// A label of the export passes the test.
     Label(String, LabelTest),
-    /// A label that an operator gave the exporting host.
+    /// A label of the exporting host passes the test. Operators assign these labels.
     HostLabel(String, LabelTest),
-    /// A field of the export.
+    /// A field of the export matches.
     Field(String, Matcher),
     /// An expression that returns true or false.
     If(String),
@@ -166,15 +167,15 @@ pub enum LabelTest {
 /// A condition on a text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Matcher {
-    /// The text is equal to this one.
+    /// The text equals this string.
     Is(String),
     /// The text matches this pattern with `*`, `?`, `[...]` and `{a,b}`.
     Glob(String),
     /// This regular expression matches the whole text.
     Regex(String),
-    /// At least one of these matches.
+    /// The text satisfies at least one of these matchers.
     Any(Vec<Matcher>),
-    /// This does not match.
+    /// The text does not satisfy this matcher.
     Not(Box<Matcher>),
 }
 
@@ -183,7 +184,7 @@ pub enum Matcher {
 pub enum HostSelector {
     /// Hosts whose name matches one of these patterns.
     Names(Vec<String>),
-    /// Hosts whose labels, given by an operator, all match.
+    /// Hosts whose labels pass all of these tests. Operators assign the labels.
     Labels(BTreeMap<String, LabelTest>),
 }
 
@@ -192,13 +193,13 @@ pub enum HostSelector {
 pub struct PolicyRule {
     /// Whether the rule allows the matching exports. Otherwise it denies them.
     pub allow: bool,
-    /// The exporting hosts that it applies to.
+    /// The exporting hosts that the rule applies to.
     pub hosts: HostSelector,
-    /// Patterns for the kinds that it applies to.
+    /// Patterns for the kinds that the rule applies to.
     pub kinds: Vec<String>,
-    /// Patterns for the published names that it applies to.
+    /// Patterns for the published names that the rule applies to.
     pub names: Vec<String>,
-    /// Patterns for the channels that it applies to.
+    /// Patterns for the channels that the rule applies to.
     pub channels: Vec<String>,
 }
 
@@ -213,7 +214,7 @@ pub enum Take {
     Without(Vec<String>),
 }
 
-/// An effect that a rule allows.
+/// A risk that a collect rule must accept explicitly with `allow`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consent {
     /// Kinds that run programs or change the system.
@@ -229,7 +230,7 @@ pub enum Consent {
 }
 
 impl Consent {
-    /// All consents.
+    /// All values that `allow` accepts.
     pub const ALL: [Consent; 5] = [
         Consent::Power,
         Consent::Remove,
@@ -238,7 +239,7 @@ impl Consent {
         Consent::Unauthenticated,
     ];
 
-    /// The name in the file.
+    /// The value as written in `allow`.
     pub fn as_str(self) -> &'static str {
         match self {
             Consent::Power => "power",
@@ -264,11 +265,11 @@ pub enum Conflict {
 /// What happens to a resource whose export was withdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
-    /// It is no longer managed and stays unchanged.
+    /// The resource is no longer managed and stays unchanged.
     Forget,
-    /// It is still managed, with its last values.
+    /// The resource is still managed, with its last values.
     Freeze,
-    /// It is undone once. For example, a file is removed.
+    /// The agent undoes the resource once, for example by deleting the file.
     Remove,
 }
 
@@ -291,22 +292,22 @@ impl Wait {
 /// The number of exports that a rule expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Expect {
-    /// The lowest number.
+    /// The minimum number of exports.
     pub min: usize,
-    /// The highest number.
+    /// The maximum number of exports.
     pub max: Option<usize>,
-    /// The largest sudden drop, in percent.
+    /// The largest share of the exports that may disappear at once, in percent.
     pub max_drop: Option<u8>,
-    /// How many seconds the last set is kept after a larger drop.
+    /// How many seconds the rule keeps its last set of exports after `max_drop` was exceeded.
     pub hold: Option<u64>,
 }
 
-/// Resources that run before or after those of a rule.
+/// An entry in a rule's `before`, `after` or `notify`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
     /// One resource of this host.
     Resource(ResourceId),
-    /// All resources of this rule. There may be none.
+    /// All resources that the named rule collects. There may be none.
     Rule(Arc<str>),
 }
 
@@ -322,24 +323,24 @@ impl fmt::Display for Reference {
 /// One resource that is made from many exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gather {
-    /// Its kind and name.
+    /// The kind and name of the combined resource.
     pub id: ResourceId,
-    /// Its fields. The texts in them are templates that can use `exports`.
+    /// The fields of the combined resource. String values are templates that can use `exports`.
     pub fields: BTreeMap<String, Value>,
 }
 
 /// The settings for publishing a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// The channel that it is published in.
+    /// The channel that the export is published in.
     pub channel: String,
-    /// The hosts that may collect it.
+    /// The hosts that may collect the export.
     pub to: HostSelector,
-    /// The template for the published name. `None` means its own name.
+    /// The template for the published name. With `None`, the export has the resource's name.
     pub name: Option<String>,
     /// Labels that collect rules can select by.
     pub labels: BTreeMap<String, String>,
-    /// Fields that are set in the published copy. The texts in them are templates.
+    /// Fields that are set in the published copy. Their string values are templates.
     pub set: BTreeMap<String, Value>,
     /// The fields that are published. `None` means all fields.
     pub only: Option<Vec<String>>,
@@ -347,8 +348,8 @@ pub struct Terms {
     pub seal: BTreeSet<String>,
     /// When the export expires.
     pub lifetime: Lifetime,
-    /// Whether it is published only after the resources before it have succeeded. Otherwise, it is
-    /// published immediately.
+    /// Whether the export is published only after the resource's predecessors have succeeded. If
+    /// false, the export is published immediately.
     pub when_ready: bool,
 }
 
@@ -357,12 +358,12 @@ static READY: LazyLock<Arc<Terms>> =
     LazyLock::new(|| Arc::new(Terms { when_ready: true, ..Terms::default() }));
 
 impl Terms {
-    /// The default terms for a name with the mark `@@`. All callers share one copy.
+    /// The export settings for a resource that is marked with `@@`. All callers share one copy.
     pub fn usual() -> Arc<Terms> {
         Arc::clone(&USUAL)
     }
 
-    /// The terms for `export: true`. All callers share one copy.
+    /// The export settings for `export: true`. All callers share one copy.
     pub fn ready() -> Arc<Terms> {
         Arc::clone(&READY)
     }
@@ -390,7 +391,7 @@ impl HostSelector {
         HostSelector::Names(vec!["*".to_owned()])
     }
 
-    /// Whether the selector is written as every host.
+    /// Whether the selector contains the pattern `*`, which matches every host.
     pub fn is_everybody(&self) -> bool {
         matches!(self, HostSelector::Names(names) if names.iter().any(|name| name == "*"))
     }

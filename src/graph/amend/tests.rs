@@ -26,7 +26,8 @@ fn spec(kind: &str, name: &str, pairs: &[(&'static str, &str)]) -> ResourceSpec 
     }
 }
 
-/// A directory, a file in it, a command, a text that it sends, and a file that is only exported.
+/// A program with a directory, a file in it, a command, a `print` of the command's output, and a
+/// file that is only exported.
 fn site() -> Program {
     let edge = EdgeSpec {
         name: None,
@@ -65,7 +66,7 @@ fn with_meta(mut spec: ResourceSpec, meta: Meta) -> ResourceSpec {
 }
 
 fn compiled(program: &Program, collected: &[Collected]) -> Arc<Graph> {
-    let Compiled { graph, messages, .. } = compile(program, collected).expect("it is right");
+    let Compiled { graph, messages, .. } = compile(program, collected).expect("it compiles");
     assert!(messages.is_empty(), "{messages:?}");
     Arc::new(graph)
 }
@@ -79,7 +80,7 @@ fn amended_graph_equals_the_compiled_program() {
         ("another value", one("y"), true),
         ("one more field", spec("file", "/d/one", &[("content", "x"), ("mode", "0600")]), true),
         ("a meta parameter", with_meta(one("x"), quiet), true),
-        ("what it only exports", spec("file", "/d/hidden", &[("content", "y")]), true),
+        ("an export-only file", spec("file", "/d/hidden", &[("content", "y")]), true),
         ("another place", spec("file", "/d/one", &[("content", "x"), ("path", "/e/one")]), false),
         ("no automatic edges", with_meta(one("x"), apart), false),
         ("another value to receive", receiving(spec("print", "said", &[]), "stderr"), false),
@@ -111,7 +112,7 @@ fn amended_graph_equals_the_compiled_program() {
 fn edit_without_effect_keeps_the_graph() {
     let program = site();
     let before = compiled(&program, &[]);
-    let amended = amend(&before, &program.resources).expect("they are all in it");
+    let amended = amend(&before, &program.resources).expect("all resources are in the graph");
     assert!(Arc::ptr_eq(&amended, &before));
 }
 
@@ -119,7 +120,7 @@ fn edit_without_effect_keeps_the_graph() {
 fn unchanged_vertices_keep_their_built_resource() {
     let before = compiled(&site(), &[]);
     let changed = spec("file", "/d/one", &[("content", "y")]);
-    let amended = amend(&before, &[changed]).expect("it concerns nobody else");
+    let amended = amend(&before, &[changed]).expect("no other resource is affected");
     for (id, vertex) in &amended.vertices {
         assert_eq!(Arc::ptr_eq(vertex, &before.vertices[id]), id.name() != "/d/one", "{id}");
     }
@@ -153,7 +154,7 @@ fn only_changed_values_of_other_hosts_are_amended() {
     let table = [
         ("nothing", vec![a.clone(), b.clone()], true),
         ("a value", vec![collected("/d/a", "y", &["h2"]), b.clone()], true),
-        ("who exports it", vec![collected("/d/a", "x", &["h2", "h3"]), b.clone()], false),
+        ("exporting hosts", vec![collected("/d/a", "x", &["h2", "h3"]), b.clone()], false),
         ("its place", vec![elsewhere, b.clone()], false),
         ("one more", vec![a.clone(), b, collected("/d/c", "x", &["h2"])], false),
         ("a local one", vec![a, collected("/d/one", "y", &["h2"])], false),
