@@ -1,5 +1,5 @@
-//! Reasons why an agent does not start. Each is one sentence with the problem, its place and the
-//! next step.
+//! Reasons why an agent does not start. Each message says what is wrong, where, and what to do
+//! next.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ pub enum StartError {
     FolderOfOther {
         /// The state directory.
         folder: PathBuf,
-        /// The host that it belongs to.
+        /// The host that owns the directory.
         owner: String,
         /// The host of this agent.
         host: String,
@@ -55,13 +55,13 @@ pub enum StartError {
     #[error(
         "state directory {} belongs to a cluster, but this agent was started without cluster \
         options; start it with the options of its last start ({options}), or run `quorate state \
-        reset` first if this host is to run on its own",
+        reset` first to run this host standalone",
         folder.display()
     )]
     OfCluster {
         /// The state directory.
         folder: PathBuf,
-        /// The options.
+        /// The cluster options of the last start.
         options: String,
     },
     /// The directory contains files that are not part of an agent's state.
@@ -72,7 +72,7 @@ pub enum StartError {
     NoStateFolder {
         /// The directory.
         folder: PathBuf,
-        /// Why it cannot be used.
+        /// Why the directory cannot be used.
         why: String,
     },
     /// The identity file of the state directory is damaged.
@@ -87,16 +87,16 @@ pub enum StartError {
         /// The problem.
         why: String,
     },
-    /// The directory has etcd data but no identity.
+    /// The directory has etcd data but no `identity.json`.
     #[error(
-        "{} contains etcd data, but no identity.json of quorate; give this agent its own --prefix",
+        "{} contains etcd data, but no quorate identity.json; give this agent its own --prefix",
         folder.display()
     )]
     ForeignData {
         /// The directory.
         folder: PathBuf,
     },
-    /// The member's data are missing, and no other member answers that could replace them.
+    /// The member's data are missing, and cannot be copied again because no other member answers.
     #[error(
         "the etcd data of this member in {} {found}, and no other member answers; start the other \
          members first",
@@ -130,7 +130,7 @@ pub enum StartError {
     HostTaken {
         /// The name.
         host: String,
-        /// Instance and address of the other agent.
+        /// The instance ID and address of the other agent.
         who: String,
     },
     /// Another process uses a port.
@@ -144,7 +144,7 @@ pub enum StartError {
         by: String,
         /// The flag that sets the port.
         flag: &'static str,
-        /// How to stop the process, if it is a known one; otherwise empty.
+        /// How to stop the process, if quorate recognises the program; otherwise empty.
         advice: &'static str,
     },
     /// The address does not belong to this host.
@@ -161,7 +161,7 @@ pub enum StartError {
         /// The flag that sets the address.
         flag: &'static str,
     },
-    /// Other hosts could not reach the advertised URL.
+    /// Other hosts would be unable to reach the advertised URL.
     #[error(
         "this agent would advertise {url}, which other hosts cannot reach; pass {flag} \
         {scheme}://ADDRESS:{port}"
@@ -197,7 +197,7 @@ pub enum StartError {
     /// A problem with certificates or tokens, of this host or of a seed.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The seed is a peer port.
+    /// The seed URL has a peer port instead of a client port.
     #[error("{seed} is the peer port of {host}; pass --seeds {client}, its port for clients")]
     PeerPort {
         /// The seed as given.
@@ -215,7 +215,7 @@ pub enum StartError {
     SeedIsHere {
         /// The seed as given.
         seed: String,
-        /// Its name.
+        /// The host name in the seed URL.
         name: String,
         /// This host.
         host: String,
@@ -251,11 +251,11 @@ pub enum StartError {
     },
     /// There is no usable etcd program on a host that must run one.
     #[error(
-        "{why}; install etcd 3.4 or later (from Debian 12 and Ubuntu 24.04 on: apt install \
-        etcd-server) or set its path in QUORATE_ETCD"
+        "{why}; install etcd 3.4 or later (on Debian 12+ or Ubuntu 24.04+: apt install \
+         etcd-server) or set its path in QUORATE_ETCD"
     )]
     NoEtcd {
-        /// The result of the search.
+        /// Why no usable etcd program was found.
         why: String,
     },
     /// `--no-server` was given without a cluster to use.

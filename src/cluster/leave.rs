@@ -1,13 +1,13 @@
-//! The steps of a stop and of leaving the cluster, as a state machine. Each step has a time limit,
-//! and a stronger request cuts the steps short.
+//! A state machine that stops the agent's etcd and, on request, leaves the cluster. Each step has a
+//! time limit. A second or third signal skips steps.
 //!
-//! The shell carries out one command at a time. It reports [`Event::Done`] or [`Event::Failed`] for
-//! commands that have an outcome, and [`Event::Time`] at [`Leave::until`].
+//! The I/O layer (`shell`) carries out one command at a time. It reports [`Event::Done`] or
+//! [`Event::Failed`] for commands that have an outcome, and [`Event::Time`] at [`Leave::until`].
 
 use std::time::Duration;
 
-/// The time limit for finding out whether the other members can remove this member, and for listing
-/// them.
+/// The time limit for checking whether this member can be removed, and for storing the other
+/// members' URLs.
 const LOOK: Duration = Duration::from_secs(3);
 /// The time limit for recording a planned absence, and for releasing the name claim.
 const NOTE: Duration = Duration::from_secs(1);
@@ -20,13 +20,13 @@ const REMOVAL: Duration = Duration::from_secs(10);
 const SUCCESSION: Duration = Duration::from_secs(45);
 /// The time limit for removing this member through another voter; etcd gives up after 7 s.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
-/// How long the child may take to end by itself once it is removed.
+/// How long etcd may take to exit by itself after its member was removed.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How long the child may take to end after TERM. `TERM_HURRY` applies in `Mode::Hurry`.
+/// How long etcd may take to exit after TERM. `TERM_HURRY` applies in `Mode::Hurry`.
 const TERM: Duration = Duration::from_secs(5);
 const TERM_HURRY: Duration = Duration::from_secs(1);
 
-/// How an agent stops. Later modes are stronger, and the mode never becomes weaker.
+/// How an agent stops. The variants are sorted by urgency, and a stop can only become more urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     /// Stop and stay a member (TERM).
@@ -35,7 +35,7 @@ pub enum Mode {
     Leave,
     /// Skip waits (second signal).
     Hurry,
-    /// Kill the child (third signal).
+    /// Kill etcd (third signal).
     Now,
 }
 
@@ -55,9 +55,9 @@ pub enum Command {
     Look,
     /// Store the URLs of the other members and the phase `leaving`.
     Prepare,
-    /// Write `leave/H`.
+    /// Write the request to leave (`leave/H`).
     Ask,
-    /// Write `away/H`.
+    /// Record a planned absence (`away/H`).
     Note,
     /// Move the leadership to another voter that answers, if this member leads.
     HandOver,
@@ -71,13 +71,13 @@ pub enum Command {
     Cease,
     /// Release the name claim.
     Revoke,
-    /// Send TERM to the child.
+    /// Send TERM to etcd.
     Term,
-    /// Send KILL to the child.
+    /// Send KILL to etcd.
     Kill,
     /// Log the progress.
     Tell(LeaveReport),
-    /// The child has exited and nothing is left to do.
+    /// etcd has exited and nothing is left to do.
     Exit,
 }
 
@@ -86,7 +86,7 @@ pub enum Command {
 pub enum LeaveReport {
     /// The member stays: it is the only voter, or too few others answer to remove it.
     Stays,
-    /// It is the only voter, and leaves as soon as another host has a vote.
+    /// The member is the only voter, and leaves as soon as another host has a vote.
     HandsOn,
     /// The other members did not remove this member. The next start completes the removal.
     Unfinished,
@@ -110,10 +110,10 @@ pub enum Event {
     Done,
     /// The last command failed.
     Failed,
-    /// The child has exited. `removed` is set if its last log lines say that its member was
-    /// removed. Otherwise the member may still exist, and the data may still be needed.
+    /// etcd has exited. `removed` is set if its last log lines say that its member was removed.
+    /// Otherwise the member may still exist, and the data may still be needed.
     ChildEnded {
-        /// Its member is no longer in the cluster.
+        /// This host's member is no longer in the cluster.
         removed: bool,
     },
     /// A further request to stop.
@@ -151,7 +151,7 @@ pub struct Leave {
     member: bool,
     /// Our member was removed, so its data have to be archived.
     left: bool,
-    /// Another host gets a vote first.
+    /// This is the only voter, so another host must be promoted before it can leave.
     hands_on: bool,
 }
 
@@ -184,8 +184,7 @@ impl Leave {
             Event::Wish(mode) if mode <= self.mode => Vec::new(),
             Event::Wish(mode) => {
                 self.mode = mode;
-                // The member is already set to stay. A request to leave has to wait for the next
-                // start.
+                // A stop that keeps the membership has already begun, so ignore a request to leave.
                 if mode < Mode::Hurry { Vec::new() } else { self.press(now) }
             }
             Event::ChildEnded { removed } => {
@@ -224,7 +223,7 @@ impl Leave {
         match self.step {
             Step::Settle => self.archive(now),
             Step::Ask | Step::Wait | Step::RemoveSelf if removed => self.archive(now),
-            // The child has exited already, so there is nothing to wait for.
+            // etcd has exited already, so there is nothing to wait for.
             Step::Wait => self.enter(Step::RemoveSelf, now),
             Step::Kill if self.left && self.mode < Mode::Hurry => self.enter(Step::Archive, now),
             Step::Term | Step::Kill => self.enter(Step::Over, now),
@@ -276,7 +275,7 @@ impl Leave {
                 self.enter(Step::Kill, now)
             }
             Step::Term => self.enter(Step::Kill, now),
-            // There is no stronger signal than KILL, so this waits as long as necessary.
+            // There is no stronger signal than KILL, so repeat KILL until etcd exits.
             Step::Kill => {
                 self.until = now + TERM;
                 vec![Command::Kill]
@@ -424,7 +423,7 @@ mod tests {
             let want = [vec![Look], before, STAYS.to_vec()].concat();
             assert_eq!(way(Mode::Leave, VOTER, &events).0, want, "{what}");
         }
-        // If the child ended for another reason, no step waits for its end again.
+        // If etcd exits without having been removed, no later step waits for it to exit.
         let killed = [SEEN, Done, Done, ENDED, Failed, Done, Done, Done, Done];
         let said = way(Mode::Leave, VOTER, &killed).0;
         assert!(!said.contains(&Command::Archive) && !said.contains(&Command::Term), "{said:?}");
@@ -446,11 +445,11 @@ mod tests {
         // Results of the skipped steps no longer change anything.
         let late = [Wish(Mode::Hurry), SEEN, Done, Event::Failed, ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &late).0, [Look, Cease, Term, Exit]);
-        // A weaker request changes nothing either, nor does a late request to leave.
+        // A less urgent request is ignored. So is a request to leave after a normal stop has begun.
         let softer = [Wish(Mode::Now), Wish(Mode::Stay), ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &softer).0, [Look, Cease, Kill, Exit]);
         assert_eq!(way(Mode::Stay, VOTER, &[Done, Wish(Mode::Leave)]).0, [Cease, Note]);
-        // A stronger request also ends the wait for the child to exit by itself.
+        // A second signal also shortens the wait for etcd to exit.
         let (said, seconds) =
             way(Mode::Stay, VOTER, &[Done, Done, Done, Done, Wish(Mode::Hurry), Time]);
         assert_eq!((said.last(), seconds), (Some(&Kill), 1));

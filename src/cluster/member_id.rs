@@ -11,7 +11,7 @@ pub fn parse_id(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-/// Ids in JSON.
+/// Serializes IDs as hex strings.
 pub(crate) mod hex {
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -25,7 +25,7 @@ pub(crate) mod hex {
     }
 }
 
-/// Optional ids in JSON.
+/// Serializes optional IDs as hex strings.
 pub(crate) mod optional_hex {
     use serde::{Deserialize, Deserializer, Serializer};
 

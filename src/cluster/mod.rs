@@ -1,8 +1,8 @@
 //! Membership: how hosts form one etcd cluster by themselves.
 //!
 //! All modules except [`shell`] are pure: they take values and return values. [`shell`] reads their
-//! input and carries out their decisions. Each of its modules has the same name as the pure module
-//! that it serves.
+//! input and carries out their decisions. Each module in `shell` has the same name as the pure
+//! module that it serves.
 
 pub mod address;
 pub mod error;

@@ -1,5 +1,5 @@
-//! Decides whether an agent may use its host's name. It may if the name is free, or if an earlier
-//! run with the same state directory used it.
+//! Decides whether an agent may use its host's name. The name must be free, or held by an earlier
+//! run with the same state directory.
 
 use std::path::Path;
 
@@ -21,7 +21,8 @@ pub struct Asking<'a> {
     pub folder: &'a Path,
 }
 
-/// Returns why the current holder keeps the name, or `None` if it was an earlier run of this agent.
+/// Returns why the current holder keeps the name, or `None` if the holder is an earlier run of this
+/// agent.
 pub fn refusal(asking: Asking<'_>, holder: Option<&HostRecord>) -> Option<StartError> {
     let host = asking.host.to_owned();
     let Some(holder) = holder else {

@@ -15,7 +15,7 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// Enough voters answer.
+    /// Whether more than half of the voters answer.
     pub fn has_quorum(self) -> bool {
         self.up >= quorum(self.voters)
     }
@@ -31,7 +31,7 @@ impl Votes {
         Votes { voters: self.voters + 1, up: self.up + 1 }
     }
 
-    /// The votes after the removal of one voter. `up` tells whether it answers.
+    /// The votes after the removal of one voter. `up` tells whether that voter answers.
     #[must_use]
     pub fn without(self, up: bool) -> Votes {
         let up = self.up.saturating_sub(usize::from(up));

@@ -15,9 +15,9 @@ use crate::ident::counted;
 pub enum Recovery {
     /// Create the cluster again from this host's data.
     LostQuorum {
-        /// The host that a person named to recover from.
+        /// The host whose data to use (`--from`).
         from: Option<String>,
-        /// The new peer URLs of its member; empty keeps the old ones.
+        /// The new peer URLs of the recovered member. If the list is empty, the old URLs stay.
         peer: Vec<String>,
         /// All addresses changed at once. A running agent knows its own new addresses.
         addresses_changed: bool,
@@ -47,11 +47,11 @@ impl From<String> for Failure {
 /// The log position of a surviving member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survivor {
-    /// Its host.
+    /// The member's host.
     pub host: String,
-    /// Its raft term.
+    /// The member's raft term.
     pub term: u64,
-    /// The last log entry that it knows to be committed.
+    /// The last log entry that the member knows to be committed.
     pub index: u64,
 }
 
@@ -66,7 +66,7 @@ pub struct Survey {
     pub own: Survivor,
     /// The other voters that answer.
     pub others: Vec<Survivor>,
-    /// The host that a person named to recover from.
+    /// The host whose data to use (`--from`).
     pub named: Option<String>,
 }
 
@@ -107,8 +107,8 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
             "{} answers, too, but its etcd does not report its term and index; {} is {}; run this \
-             command there, too, and recover on the host with the higher term and index: there, \
-             pass --from with its name",
+             command there, too, then recover on the host with the higher term and index, passing \
+             its name to --from",
             mute.host,
             own.host,
             place(own)
@@ -143,7 +143,7 @@ pub fn sentence(found: &Survey, copy: &str) -> String {
         false => "a learner".to_owned(),
     };
     format!(
-        "recovered from {}, {was}, {}; the last writes before the loss may be missing; the old \
+        "recovered from {}, {was}, {}; the last writes before the outage may be missing; the old \
          data is in {copy}",
         own.host,
         place(own)
@@ -153,11 +153,11 @@ pub fn sentence(found: &Survey, copy: &str) -> String {
 /// The stored result of a recovery that an agent ran before its restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The request that it belongs to.
+    /// The ID of the recovery request.
     pub request: String,
     /// The recovery succeeded.
     pub done: bool,
-    /// The result, or the reason why it failed.
+    /// The result, or the reason why the recovery failed.
     pub said: String,
 }
 

@@ -3,7 +3,7 @@
 
 use super::state_folder::Phase;
 
-/// The facts for the decision.
+/// The facts that determine the agent's first step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartFacts {
     /// The phase in the state directory.
@@ -23,29 +23,29 @@ pub struct StartFacts {
 /// Whether a host can run etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Server {
-    /// It has an etcd program.
+    /// The host has an etcd program.
     Etcd,
-    /// `--no-server` forbids it.
+    /// `--no-server` forbids running etcd.
     Never,
-    /// It has no etcd program.
+    /// The host has no etcd program.
     Nowhere,
 }
 
 /// The owner of the etcd data in a state directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataOwner {
-    /// There are none.
+    /// The directory has no etcd data.
     None,
-    /// They belong to this member, as far as this can be checked.
+    /// The data belong to this member, as far as this can be checked.
     Ours,
-    /// They belong to another member: somebody has replaced the directory.
+    /// The data belong to another member: somebody has replaced the directory.
     Foreign,
 }
 
 impl DataOwner {
     /// Describes the state of the data, for a sentence that begins with "the data".
     pub fn found_instead(self) -> &'static str {
-        if self == DataOwner::Foreign { "are those of another member" } else { "are gone" }
+        if self == DataOwner::Foreign { "were replaced by foreign data" } else { "are gone" }
     }
 }
 
@@ -56,16 +56,16 @@ pub enum Contact {
     Silent,
     /// Only members of another cluster answer.
     Foreign,
-    /// The cluster answers. Its list may contain our member.
+    /// The cluster answers. The value says whether its member list contains this host's member.
     Answers(Listed),
 }
 
-/// Whether the cluster's list contains our member.
+/// Whether the cluster's member list contains this host's member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listed {
-    /// Yes.
+    /// The member is listed.
     Yes,
-    /// No, or this host has no member ID.
+    /// The member is not listed, or this host has no member ID.
     No,
 }
 
@@ -76,15 +76,15 @@ pub enum Start {
     Found,
     /// Continue to create the cluster with the stored UUID and token: no host can have joined yet.
     FoundAgain,
-    /// Ask seeds and stored endpoints until they answer, then offer to serve.
+    /// Ask seeds and stored endpoints until they answer, then offer to join.
     Seek,
     /// Start etcd with the stored list of members.
     Spawn,
-    /// Archive the data and offer to serve.
+    /// Archive the data and offer to join.
     Archive,
-    /// The data are missing: ask for the removal of the old member, then offer to serve.
+    /// The data are missing: ask for the removal of the old member, then offer to join.
     DiskLost,
-    /// Finish leaving, then offer to serve.
+    /// Finish leaving, then offer to join.
     FinishLeaving,
     /// Reject the start: there are etcd data without an identity.
     RefuseData,
@@ -104,7 +104,8 @@ pub fn decide(facts: StartFacts) -> Start {
     match (facts.server, table(facts)) {
         (Server::Never, Found) => Start::RefuseNoSeeds,
         (Server::Nowhere, Found | FoundAgain) => Start::RefuseNoEtcd,
-        // Without etcd, the data stay unchanged, since etcd may be installed again.
+        // A host that cannot run etcd acts as a client. It keeps its data, since etcd may be
+        // installed again.
         (
             Server::Never | Server::Nowhere,
             FoundAgain | Spawn | Archive | DiskLost | FinishLeaving,
@@ -138,7 +139,8 @@ fn table(facts: StartFacts) -> Start {
         (Phase::Member, false, Answers(Listed::Yes)) => Start::DiskLost,
         (Phase::Member, false, Answers(Listed::No)) => Start::Archive,
         (Phase::Member, false, Silent) => Start::RefuseLost,
-        // The removal of this member may need its own vote. So the data stay until it is removed.
+        // Start etcd and keep the data: the cluster may need this member's vote to commit the
+        // removal.
         (Phase::Leaving, true, Silent | Foreign | Answers(Listed::Yes)) => Start::Spawn,
         (Phase::Leaving, _, Answers(Listed::No)) => Start::Archive,
         (Phase::Leaving, false, Answers(Listed::Yes)) => Start::FinishLeaving,

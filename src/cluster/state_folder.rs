@@ -1,6 +1,6 @@
 //! Format of `identity.json`: the host that a state directory belongs to, and the phase of its
-//! membership. The phase is stored before the step that it names, so an interrupted step is
-//! noticed.
+//! membership. The agent stores each phase before it begins that phase, so the next start notices
+//! an interruption.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,12 +39,12 @@ pub struct StateIdentity {
     pub hostname: String,
     /// A hash of the machine ID, to detect a cloned machine; empty if the machine has no ID.
     pub machine: String,
-    /// The cluster, once known.
+    /// The UUID of the cluster, once known.
     pub cluster_uuid: Option<String>,
     /// etcd's id of the cluster, once seen.
     #[serde(default, with = "member_id::optional_hex")]
     pub cluster_id: Option<u64>,
-    /// The token of the cluster, created together with it.
+    /// etcd's `--initial-cluster-token`, generated when the cluster was created.
     pub token: Option<String>,
     /// etcd's id of our member.
     #[serde(default, with = "member_id::optional_hex")]
@@ -63,17 +63,19 @@ pub struct StateIdentity {
     /// The heartbeat interval and election timeout of the cluster, as in its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers: Option<Timers>,
-    /// Whether somebody chose the host's name. Otherwise it is the machine's own. Earlier versions
-    /// did not store this.
+    /// Whether the host name was set explicitly, instead of taken from the machine. Earlier
+    /// versions of quorate did not store this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub named: Option<bool>,
-    /// The version of the etcd that last wrote the data. Earlier versions did not store this.
+    /// The version of the etcd that last wrote the data. Earlier versions of quorate did not store
+    /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
     /// Every member has a member certificate, so our etcd requires one from the others.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
-    /// The cluster options of the last start, without secrets. Earlier versions did not store them.
+    /// The cluster options of the last start, without secrets. Earlier versions of quorate did not
+    /// store them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
 }
@@ -102,7 +104,7 @@ impl StateIdentity {
         }
     }
 
-    /// Reads the file's text.
+    /// Parses the content of `identity.json`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let identity: StateIdentity = serde_json::from_str(text).map_err(|e| e.to_string())?;
         if identity.v != VERSION {
@@ -114,7 +116,7 @@ impl StateIdentity {
         Ok(identity)
     }
 
-    /// The file's text.
+    /// Serializes the identity for `identity.json`.
     pub fn render(&self) -> String {
         let mut text = serde_json::to_string_pretty(self).unwrap_or_default();
         text.push('\n');
@@ -126,8 +128,8 @@ impl StateIdentity {
         self.cluster_uuid.is_some() || self.phase != Phase::None
     }
 
-    /// The cluster options of the last start. If an earlier version did not store them, this
-    /// derives them from the addresses. `seeds` are the last known voters.
+    /// The cluster options of the last start. If an earlier version did not store them, they are
+    /// derived from the stored URLs. `seeds` has the URLs of the last known voters.
     pub fn last_options(&self, seeds: &[String]) -> Vec<String> {
         if !self.options.is_empty() {
             return self.options.clone();
@@ -142,7 +144,7 @@ impl StateIdentity {
         own.into_iter().flatten().collect()
     }
 
-    /// The first eight characters of the instance, for names that people read.
+    /// The first eight characters of the instance ID, for names that people read.
     pub fn short(&self) -> &str {
         self.instance.get(..8).unwrap_or(&self.instance)
     }

@@ -4,12 +4,12 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// The time of day of a moment in seconds since 1970: `10:31 UTC`.
+/// Formats a Unix timestamp as a time of day, such as `10:31 UTC`.
 pub fn clock(at: u64) -> String {
     format!("{:02}:{:02} UTC", at % DAY / HOUR, at % HOUR / MINUTE)
 }
 
-/// The date and time of a moment in seconds since 1970: `2026-11-22 10:31:07 UTC`.
+/// Formats a Unix timestamp as date and time, such as `2026-11-22 10:31:07 UTC`.
 pub fn date(at: u64) -> String {
     let (year, month, day) = civil(at / DAY);
     let (hour, minute, second) = (at % DAY / HOUR, at % HOUR / MINUTE, at % MINUTE);
@@ -32,8 +32,8 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
-/// Parses a duration as a person types it: `90s`, `30m`, `2h`, `1d`, or seconds. The longest is a
-/// week.
+/// Parses a duration such as `90s`, `30m`, `2h` or `1d`. A number without a unit means seconds. The
+/// maximum is one week.
 ///
 /// # Errors
 /// The text is not a valid duration.
@@ -54,16 +54,17 @@ pub fn parse_span(text: &str) -> Result<u64, String> {
         digits.parse().map_err(|_| "expected a number and a unit, as in 90s, 30m or 2h")?;
     match count.checked_mul(unit) {
         Some(seconds) if seconds <= 7 * DAY => Ok(seconds),
-        _ => Err("at most one week is possible; remove a host that is away for longer".to_owned()),
+        _ => Err("the maximum is one week; remove a host that is away for longer".to_owned()),
     }
 }
 
-/// How long ago a time was. Times in the future count as now, since the clocks of hosts can differ.
+/// Formats the time that has passed since `at`. Times in the future count as now, since the clocks
+/// of hosts can differ.
 pub fn ago(at: u64, now: u64) -> String {
     span(now.saturating_sub(at))
 }
 
-/// Year, month and day of a number of days since 1 January 1970.
+/// Converts days since 1 January 1970 to year, month and day.
 fn civil(days: u64) -> (u64, u64, u64) {
     // This skips whole cycles of 400 years first, so that large numbers do not slow the loop down.
     let (mut year, mut left) = (1970 + days / 146_097 * 400, days % 146_097);

@@ -1,4 +1,4 @@
-//! Chooses the URLs that an agent listens on, advertises and joins through, and rejects those that
+//! Chooses the URLs that an agent listens on, advertises and joins through, and rejects URLs that
 //! would not work or would leave the store open to the network.
 
 use std::net::SocketAddr;
@@ -11,15 +11,15 @@ mod url;
 
 /// The default port for clients.
 pub const CLIENT_PORT: u16 = 2379;
-/// The default port for members.
+/// The default peer port, on which members connect to each other.
 pub const PEER_PORT: u16 = 2380;
 
-/// The flag of the client URLs.
+/// The flag that sets the client URLs.
 pub const CLIENT_FLAG: &str = "--client-urls";
-/// The flag of the peer URLs.
+/// The flag that sets the peer URLs.
 pub const PEER_FLAG: &str = "--server-urls";
 
-/// The URLs as they were typed.
+/// The URLs as given on the command line.
 #[derive(Clone, Copy, Debug)]
 pub struct Typed<'a> {
     /// `--client-urls`.
@@ -34,28 +34,28 @@ pub struct Typed<'a> {
     pub seeds: &'a [String],
     /// `--insecure-network`.
     pub insecure: bool,
-    /// The flag that asks for TLS, if one does.
+    /// The first given flag that requires TLS, if any.
     pub asks_for_tls: Option<&'static str>,
 }
 
 /// The URLs to listen on, to advertise, and to join through.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
-    /// The URLs to listen on for clients. Their hosts may still be names.
+    /// The URLs to listen on for clients. Host names in these URLs are not resolved yet.
     pub listen_client: Vec<Url>,
-    /// The URLs to listen on for members. Their hosts may still be names.
+    /// The URLs to listen on for members. Host names in these URLs are not resolved yet.
     pub listen_peer: Vec<Url>,
     /// The advertised client URLs.
     pub client: Vec<String>,
     /// The advertised peer URLs.
     pub peer: Vec<String>,
-    /// The URLs of other hosts to join through, without our own.
+    /// The seed URLs to join through. This host's own URLs are left out.
     pub seeds: Vec<Url>,
     /// Whether all URLs use `https`. Otherwise none does.
     pub tls: bool,
 }
 
-/// Checks and completes the URLs of an agent that may run etcd.
+/// Checks the URLs of an agent that may run etcd, and fills in defaults.
 pub fn choose(typed: Typed<'_>) -> Result<Addresses, StartError> {
     let asks = asks_for_tls(&typed);
     let tls = asks.is_some();
@@ -131,7 +131,8 @@ fn parse_seeds(typed: &[String], tls: bool) -> Result<Vec<Url>, StartError> {
     parse_list(("--seeds", CLIENT_PORT), typed, tls)
 }
 
-/// Returns URLs to listen on for resolved names. Several names may share an address.
+/// Turns resolved addresses into listen URLs. Duplicates are removed, since several names may
+/// resolve to one address.
 pub fn listen_urls(resolved: &[SocketAddr], tls: bool) -> Vec<String> {
     let scheme = if tls { "https" } else { "http" };
     let mut urls: Vec<String> = resolved.iter().map(|a| format!("{scheme}://{a}")).collect();

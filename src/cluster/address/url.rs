@@ -7,13 +7,13 @@ use crate::cluster::StartError;
 /// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
-    /// The URL without a trailing slash. It gets `http://` if it was typed without a scheme.
+    /// The URL without a trailing slash. `http://` is added if the URL was typed without a scheme.
     pub text: String,
-    /// A name or an address, without brackets.
+    /// A host name or an IP address. IPv6 addresses have no brackets here.
     pub host: String,
     /// The port.
     pub port: u16,
-    /// It begins with `https`.
+    /// Whether the scheme is `https`.
     pub tls: bool,
 }
 

@@ -10,13 +10,13 @@ pub enum Class {
     StaleList,
     /// This member was removed from the cluster.
     Removed,
-    /// The log has entries that the data do not have: data were lost.
+    /// This member has lost data: committed entries are missing from its raft log.
     Amnesia,
-    /// This version cannot join the cluster.
+    /// This etcd version cannot join the cluster.
     Version,
     /// Another process uses a port.
     Port,
-    /// Another process uses the data.
+    /// Another process has locked the data directory.
     Locked,
     /// A member of another cluster answers at one of our addresses.
     Foreign,
@@ -28,7 +28,7 @@ pub enum Class {
     Space,
     /// etcd is slow, but works.
     Slow,
-    /// etcd rejected a flag or variable, which is a bug in this program.
+    /// etcd rejected a flag or variable, which is a bug in quorate.
     Usage,
 }
 
@@ -74,9 +74,9 @@ const PHRASES: &[(&str, Class)] = &[
 pub struct Line {
     /// `info`, `warn`, `error`, `fatal`, `panic`; plain lines count as `error`.
     pub level: String,
-    /// The message and its error, for people.
+    /// The `msg` and `error` fields of the line, joined for display.
     pub message: String,
-    /// Its meaning, if it is known.
+    /// The meaning of the line, if it contains a known phrase.
     pub class: Option<Class>,
 }
 

@@ -10,8 +10,8 @@ use crate::cluster::time;
 pub const KEPT: usize = 5;
 /// The reason in the name of a snapshot that a person requested.
 pub const ASKED: &str = "asked";
-/// How many bytes on the disk stay free for etcd. Its log grows in files of 64 MiB, and etcd exits
-/// if it cannot write one.
+/// How many bytes on the disk stay free for etcd. etcd's write-ahead log grows in files of 64 MiB,
+/// and etcd exits if it cannot write the next file.
 pub const RESERVE: u64 = 256 << 20;
 /// The interval between two snapshots of a host, in seconds.
 pub const EVERY: u64 = 6 * 3600;
@@ -27,15 +27,15 @@ const END: &str = ".db";
 /// A snapshot in a state directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The absolute path of its file.
+    /// The absolute path of the snapshot's file.
     pub file: String,
-    /// When it was saved, in seconds since 1970.
+    /// When the snapshot was saved, in seconds since 1970.
     pub at: u64,
-    /// Why it was saved.
+    /// Why the snapshot was saved.
     pub why: String,
-    /// Its size.
+    /// The snapshot's size in bytes.
     pub bytes: u64,
-    /// Whether the file is complete according to its hash.
+    /// Whether the file is complete, as verified by its hash.
     pub whole: bool,
 }
 
@@ -54,8 +54,8 @@ pub fn parse(name: &str) -> Option<(u64, String)> {
     (self::name(at, why).starts_with(date) && !why.is_empty()).then(|| (at, why.to_owned()))
 }
 
-/// Sorts the names of snapshots by age, the oldest first. Returns the requested ones and the
-/// automatic ones, without other files.
+/// Sorts the names of snapshots by age, the oldest first. Returns two lists: manually requested
+/// snapshots and automatic snapshots. Other files are ignored.
 fn by_age(names: &[String]) -> (Vec<&String>, Vec<&String>) {
     let mut all: Vec<(u64, String, &String)> =
         names.iter().filter_map(|name| parse(name).map(|(at, why)| (at, why, name))).collect();
@@ -95,13 +95,15 @@ pub fn make_room(sizes: &[(String, u64)], missing: u64, least: usize) -> Vec<Str
     gone
 }
 
-/// Returns the seconds until the next snapshot on a single voter whose agent has just started.
+/// Returns the seconds until the next snapshot, assuming that this host is the only voter and its
+/// agent has just started.
 pub fn due_in(names: &[String], now: u64) -> u64 {
     next_in(names, now, 0, (0, 1))
 }
 
-/// Returns the seconds until the next snapshot on the voter with this rank. The voters take turns.
-/// Otherwise all of them would be busy, and would fill their disks, in the same minute.
+/// Returns the seconds until the next snapshot on the voter at position `rank` among all voters.
+/// The voters take turns. Otherwise all of them would be busy, and would fill their disks, in the
+/// same minute.
 ///
 /// `age` is how many seconds the agent has run. The schedule uses `age` if there is no snapshot, or
 /// if all snapshots are dated in the future. So snapshots continue even if the clock was ahead for
@@ -136,7 +138,7 @@ impl Check {
         self.tail.drain(..known);
     }
 
-    /// The size of all pieces.
+    /// The number of bytes added so far.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

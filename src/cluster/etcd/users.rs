@@ -1,8 +1,9 @@
 //! Users and roles of etcd: the keys that each host may write once authentication is enabled.
 //!
-//! Every host is a user with the name in its certificate. All hosts read everything and write the
-//! values of `kv`. Each host also writes its own keys, and exports of the kinds and channels that
-//! were granted to it. Voters act as `root`, since they have the data and the CA's key anyway.
+//! Every host has an etcd user, named as in the host's certificate. All hosts read everything and
+//! write the values of `kv`. Each host also writes its own keys, and exports of the kinds and
+//! channels that were granted to it. Voters act as `root`, since they have the data and the CA's
+//! key anyway.
 //!
 //! Each prefix ends in a slash, so that a right for `h1` does not cover `h10`.
 
@@ -25,19 +26,19 @@ pub const DEPLOYER: &str = "quorate-deployer";
 /// A channel and a kind that a host may export.
 pub type Slot = (String, String);
 
-/// The key of the record about authentication.
+/// The store key of the [`AuthRecord`].
 pub fn key() -> String {
     format!("{PREFIX}auth")
 }
 
-/// `auth`
+/// `auth`: the authentication settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthRecord {
     /// The format version of the record.
     pub v: u32,
     /// Authentication is enabled.
     pub on: bool,
-    /// The host whose agent got the request.
+    /// The host whose agent received the request to change these settings.
     pub by: String,
     /// Seconds since 1970, for display only.
     pub at: u64,
@@ -54,14 +55,14 @@ impl AuthRecord {
     }
 }
 
-/// A right of a role for some keys.
+/// A role's permission to read a key or a range of keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Right {
     /// Whether the role may also write the keys.
     pub write: bool,
     /// The first key.
     pub key: String,
-    /// The end of the range: the first key after it, or empty for a single key.
+    /// The exclusive end of the range; empty for a single key.
     pub end: String,
 }
 
@@ -96,7 +97,7 @@ pub fn deployer() -> BTreeSet<Right> {
     own.into_iter().chain([all, Right::one(format!("{PREFIX}deployer"))]).collect()
 }
 
-/// The additional rights of one host.
+/// The rights that one host has in addition to [`shared`].
 pub fn rights(host: &str, slots: &BTreeSet<Slot>) -> BTreeSet<Right> {
     let segment = encode_segment(host);
     let of_cluster = [

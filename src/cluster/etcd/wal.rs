@@ -1,5 +1,5 @@
-//! Reads from etcd's write-ahead log the IDs of its member and cluster, and its last committed
-//! position. The entries themselves are not read.
+//! Reads the member ID, the cluster ID and the last committed position from etcd's write-ahead log.
+//! The entries themselves are not read.
 
 /// How many bytes at the start of a log are read.
 pub const HEAD: u64 = 512;
@@ -51,8 +51,8 @@ fn of_kind<'a>(
     records.filter(wanted).filter_map(|record| Some(field(record, 3)?.bytes))
 }
 
-/// Returns the records of a log, up to the first incomplete one. Each begins with its length in
-/// seven bytes and its padding in the eighth. Zeros follow the last record.
+/// Returns the records of a log, up to the first incomplete one. Each record has an 8-byte header:
+/// seven bytes for its length, and one for the size of its padding. Zeros follow the last record.
 fn records(mut log: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = log.split_first_chunk::<8>()?;

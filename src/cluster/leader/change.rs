@@ -12,8 +12,8 @@ use crate::cluster::records::keys::{
 };
 use crate::cluster::topology::{Member, Topology, key_of};
 
-/// The first and the longest pause of a host that failed to join, in seconds. The pause doubles
-/// with each failure.
+/// How many seconds a host must wait after a failed join: the initial value and the maximum. The
+/// wait doubles with each failure.
 const QUARANTINE: (u64, u64) = (10, 600);
 /// The outcome of a change that was made.
 pub const DONE: &str = "done";
@@ -77,9 +77,9 @@ pub fn next(
         return None;
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
-    // Tickets are numbered by the store's revision, and the promotion already uses this check's
-    // revision. The next number is free: the promotion writes twice, so the next check sees a
-    // revision that is at least two higher.
+    // A ticket's number is the store revision at which the controller read the cluster. The
+    // promotion already has that number, so this ticket gets the next one. No later ticket can
+    // collide with it, because the promotion raises the revision by at least two.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 
@@ -104,8 +104,8 @@ pub fn judge(
         (ChangeKind::Remove, None, _) => return TicketOutcome::Done(None),
         _ => {}
     }
-    // If a host has withdrawn its offer, it must not become a member, since nothing would start
-    // this member.
+    // Do not add a host that has withdrawn its offer to run etcd: no agent would start the new
+    // member.
     let gone =
         ticket.kind == ChangeKind::Add && !seen.records.volunteers.contains_key(&ticket.host);
     let late = age > Duration::from_secs(ticket.deadline);
@@ -139,8 +139,7 @@ pub fn order(
 }
 
 /// Returns the additional records to write when a ticket is closed: the nomination of a new member,
-/// or a pause for a host that failed to join. If a host has shown that it can serve, its pause
-/// ends.
+/// or a pause for a host that failed to join. A promotion clears the host's earlier failures.
 pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRecord>) -> Closing {
     let failure = RemovalReason::FAILURES.into_iter().any(|lost| lost.why() == ticket.why);
     let quarantine = (ticket.kind == ChangeKind::Remove && failure).then(|| {

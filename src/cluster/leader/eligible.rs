@@ -13,13 +13,13 @@ pub const LABEL: &str = "quorate/vote";
 /// Why a host may not vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Excluded {
-    /// It was decommissioned.
+    /// The host was decommissioned.
     Decommissioned,
-    /// It has the label `no`.
+    /// The host has the label `quorate/vote=no`.
     ByLabel,
-    /// Other hosts have the label `yes`, and this one does not.
+    /// Other hosts have the label `quorate/vote=yes`, and this host does not.
     NotChosen,
-    /// Its agent has no member certificate.
+    /// The host's agent is too old to support member certificates.
     Older,
 }
 
@@ -32,7 +32,7 @@ impl Excluded {
             Excluded::Older => {
                 "runs an earlier version of quorate, which cannot become a member here; upgrade it"
             }
-            Excluded::NotChosen => "may not vote: only hosts with the label quorate/vote=yes may",
+            Excluded::NotChosen => "may not vote: it lacks the required label quorate/vote=yes",
         }
     }
 }

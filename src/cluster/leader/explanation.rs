@@ -37,7 +37,7 @@ pub struct WaitingHost {
     pub reason: String,
 }
 
-/// Returns the reasons in a decision.
+/// Returns the waiting hosts of a decision, each with its reason.
 pub fn held(decision: &Decision) -> Vec<WaitingHost> {
     let one = |(host, reason): &(String, String)| WaitingHost {
         host: host.clone(),
@@ -62,7 +62,7 @@ impl Explanation {
     /// Creates the explanation from the input and the decision of the controller `by`.
     pub fn new(by: &str, term: u64, at: u64, seen: &DecisionInput, decision: &Decision) -> Self {
         let mut seen = seen.clone();
-        // The index changes with every write, and does not matter here.
+        // Clear the log index, or every write to the store would change the explanation.
         seen.voters.iter_mut().for_each(|voter| voter.index = 0);
         Explanation { v: keys::VERSION, by: by.into(), term, at, seen, held: held(decision) }
     }

@@ -1,5 +1,5 @@
-//! Predicts the changes that follow from the present state, if all hosts do their part and nothing
-//! fails.
+//! Predicts the changes that follow from the present state, if all hosts follow the controller's
+//! decisions and nothing fails.
 
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,7 @@ fn follow(seen: &DecisionInput) -> (Plan, DecisionInput) {
         Plan { from: before.voters, tolerance_from: before.tolerance(), ..Plan::default() };
     let mut fresh = u64::MAX;
     while plan.steps.len() < STEPS {
-        // A learner that is joining will get ready, or another one will replace it.
+        // Assume that joining learners become ready. A learner that fails would be replaced anyway.
         for learner in now.learners.iter_mut().filter(|one| one.lost.is_none()) {
             (learner.ready, learner.stable) = (true, true);
         }
@@ -95,15 +95,15 @@ fn obey(now: &mut DecisionInput, action: Action, fresh: u64) {
     }
 }
 
-/// Parses the desired number of voters as a person types it.
+/// Parses the desired number of voters from the command line.
 ///
 /// # Errors
 /// The text is not a valid number of voters.
 pub fn size(text: &str) -> Result<u16, String> {
     match text.parse::<u16>() {
         Ok(0) => {
-            Err("a cluster needs at least 1 voter; to stop the cluster, stop each agent (TERM \
-                keeps its data)"
+            Err("a cluster needs at least 1 voter; to stop the cluster, stop each agent with \
+                SIGTERM, which keeps the data"
                 .to_owned())
         }
         Ok(n @ 1..=7) => Ok(n),
@@ -111,11 +111,12 @@ pub fn size(text: &str) -> Result<u16, String> {
             "{n} voters are slower than 7 and hardly safer, since each write waits for more than \
              half of them; other hosts use the cluster without a vote"
         )),
-        Err(_) => Err("the number of voters, 1 to 7".to_owned()),
+        Err(_) => Err("expected a number of voters from 1 to 7".to_owned()),
     }
 }
 
-/// Explains why an even number of voters is no advantage, and how many hosts vote instead.
+/// Explains why an even number of voters does not raise the failure tolerance, and how many hosts
+/// vote instead.
 pub fn even(n: u16, to: usize) -> Option<String> {
     let odd = n.checked_sub(1).filter(|odd| n.is_multiple_of(2) && *odd > 0)?;
     let lose = Votes { voters: n.into(), up: n.into() }.tolerance();

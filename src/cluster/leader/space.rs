@@ -10,18 +10,18 @@ use crate::cluster::topology::Member;
 
 /// The store's size at which a warning is logged, in percent of the quota.
 const WARN_PERCENT: u64 = 80;
-/// If the data of every member are below this percentage of the quota, a remaining alarm is
-/// outdated.
+/// If the data of every member are below this percentage of the quota, any remaining NOSPACE alarm
+/// can be cleared.
 const ROOM_PERCENT: u64 = 97;
 /// How many bytes a defragmentation must free to be worth pausing a member.
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
-/// If the store fills up again within this time, the next cleanup removes more. There is no third
-/// cleanup: a person has to find out what fills the store.
+/// If the store fills up again within this time, the next cleanup removes all history. There is no
+/// third cleanup: a person has to find out what fills the store.
 const CURED: Duration = Duration::from_secs(600);
-/// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so it
-/// must not be retried at once.
+/// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
+/// cleanup must not be retried at once.
 const AGAIN: Duration = Duration::from_secs(5);
 /// How many revisions a cleanup keeps for watches. It never keeps more than half of all revisions.
 const KEPT: i64 = 1_000;
@@ -33,14 +33,14 @@ pub struct Usage {
     pub id: u64,
     /// The member answers and is a voter.
     pub voter: bool,
-    /// The size of its data on the disk.
+    /// The size of the member's data on the disk.
     pub bytes: u64,
-    /// The part of this size that is in use.
+    /// How many of `bytes` are in use.
     pub used: u64,
 }
 
 impl Usage {
-    /// Returns the space of a member that answers.
+    /// Returns a member's disk usage, or `None` if the member does not answer.
     pub fn of(member: &Member) -> Option<Usage> {
         let status = member.status.as_ref().filter(|status| status.member == member.id)?;
         Some(Usage {
@@ -52,7 +52,7 @@ impl Usage {
     }
 }
 
-/// The facts for decisions about space.
+/// The cluster state on which cleanups are planned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceUsage {
     /// The size limit of a member's data in bytes.
@@ -86,7 +86,7 @@ pub enum Step {
     Compact(i64),
     /// Return the free space of this member to the disk.
     Defragment(u64),
-    /// End the alarm of this member.
+    /// Clear the NOSPACE alarm of this member.
     Disarm(u64),
     /// Move the leadership to this voter, so that the present leader can be defragmented next.
     MoveLeader(u64),
@@ -116,7 +116,8 @@ pub struct SpaceHistory {
 }
 
 impl SpaceHistory {
-    /// Checks the space. `now` comes from a monotonic clock.
+    /// Checks the members' disk usage and plans a cleanup if needed. `now` comes from a monotonic
+    /// clock.
     pub fn look(&mut self, sight: &SpaceUsage, now: Duration) -> SpacePlan {
         let mut care =
             if sight.full.is_empty() { self.keep(sight, now) } else { self.cure(sight, now) };
@@ -129,13 +130,13 @@ impl SpaceHistory {
     }
 
     /// Reports that a step of the last [`SpacePlan`] failed, and that the later ones were skipped.
-    /// This cleanup then does not count.
+    /// A failed cleanup does not count towards the limit of two cleanups.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);
     }
 
-    /// Cleans up a full store: it removes history, returns each member's free space, and ends the
+    /// Cleans up a full store: compacts the history, defragments each member, and clears the
     /// alarms.
     fn cure(&mut self, sight: &SpaceUsage, now: Duration) -> SpacePlan {
         if self.failed.is_some_and(|failed| now.saturating_sub(failed) < AGAIN) {
@@ -211,8 +212,8 @@ fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
     leader_last(sight).into_iter().find(wastes)
 }
 
-/// Returns the step that frees the space of this member. The member does not answer meanwhile, so
-/// the cluster must tolerate the loss of a voter.
+/// Returns the step that frees the space of this member. Returns `None` unless the cluster can lose
+/// a voter, since a member does not answer during defragmentation.
 fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
     if sight.tolerance < 1 {
         return None;

@@ -1,7 +1,7 @@
-//! All writes to the keys of the cluster, each with the condition that it depends on.
+//! Builds the conditional transactions that write the cluster's keys.
 //!
-//! If the condition no longer holds, the writer reads again. All writes of the controller depend on
-//! its claim to this role, so an earlier controller can write nothing.
+//! If the condition no longer holds, the writer reads again. Each write of the controller checks
+//! that it still holds the controller role, so a former controller cannot write.
 
 use super::explanation::Explanation;
 use crate::cluster::records::keys;
@@ -15,10 +15,10 @@ use crate::store::{Compare, LeaseId, Op, Txn};
 /// How many keys one transaction removes at most. etcd allows 512 operations.
 pub const SWEEP: usize = 64;
 
-/// A host's claim to its name: the lease, and the revision that dependent writes compare.
+/// A host's claim to its name. Writes that need the claim check that its revision is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NameClaim {
-    /// Its lease.
+    /// The claim's lease.
     pub lease: LeaseId,
     /// The revision of `host/H`.
     pub revision: i64,
@@ -54,7 +54,7 @@ pub fn found(cluster: &ClusterRecord, size: &SizeRecord) -> Txn {
     }
 }
 
-/// Replaces the cluster's record of revision `seen` after a recovery.
+/// Replaces the cluster record after a recovery, if the record is still at revision `seen`.
 pub fn recover(cluster: &ClusterRecord, seen: i64) -> Txn {
     Txn {
         when: vec![Compare::Revision(keys::cluster(), seen)],
@@ -62,7 +62,7 @@ pub fn recover(cluster: &ClusterRecord, seen: i64) -> Txn {
     }
 }
 
-/// Replaces the desired size of revision `seen`.
+/// Replaces the desired size, if its record is still at revision `seen`.
 pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(keys::size(), seen)],
@@ -70,8 +70,9 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Claims a host's name. `seen` is the revision of an earlier run's claim, whose instance the
-/// caller has compared. The claim also ends a planned absence.
+/// Claims a host's name. `seen` is the revision of the claim that an earlier run left behind. The
+/// caller must check that both runs have the same instance ID. The claim also ends a planned
+/// absence.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {
@@ -83,7 +84,7 @@ pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId)
     }
 }
 
-/// Writes the offer to serve.
+/// Writes the host's offer to run etcd.
 pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -92,8 +93,9 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
 }
 
 /// Requests that a member leaves, on behalf of its own host or a person. `seen` is the revision of
-/// `host/H` that the request's instance ID was read from, or `None` if the host has no claim. This
-/// also removes the host's offer to serve, which the controller would otherwise accept again.
+/// `host/H` that the request's instance ID was read from, or `None` if the host has no claim. The
+/// transaction also deletes the host's offer to run etcd, so that the controller does not add the
+/// host again.
 pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(PerHost::Host.of(host), seen)],
@@ -127,7 +129,8 @@ pub fn away(host: &str, note: &AwayRecord, claim: Option<NameClaim>) -> Txn {
     }
 }
 
-/// Writes an order to a host's agent. The order expires with that agent's name claim.
+/// Writes a command, such as a restart, for a host's agent. The command expires with that agent's
+/// name claim.
 pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -135,9 +138,9 @@ pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Claims the role of the controller, in place of the claim of revision `seen`. The agent on the
-/// leader's host may take the role from any other agent. The earlier controller can then write
-/// nothing more.
+/// Claims the role of the controller, if the existing claim is still at revision `seen`. The agent
+/// on the leader's host may take the role from any other agent. The earlier controller can then
+/// write nothing more.
 pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     Txn {
         when: vec![unchanged(keys::controller(), seen)],
@@ -164,17 +167,17 @@ pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
 pub struct Closing {
     /// The nomination of the new member's host.
     pub order: Option<NominateRecord>,
-    /// The record of the new member's key.
+    /// The record of the new member's public key.
     pub noted: Option<(u64, MemberRecord)>,
     /// The pause of a host that failed to join.
     pub quarantine: Option<QuarantineRecord>,
-    /// The host has shown that it can serve, so its earlier failures no longer count.
+    /// The host has become a voter, so its earlier failures no longer count.
     pub absolved: bool,
     /// The ticket of the next change.
     pub next: Option<ChangeRecord>,
 }
 
-/// Closes the change of revision `seen`, and adds it to the history.
+/// Closes the open change and adds it to the history, if its ticket is still at revision `seen`.
 pub fn close(ended: &HistoryRecord, seen: i64, closing: &Closing, fence: LeaderClaim) -> Txn {
     let host = &ended.change.host;
     let quarantine = PerHost::Quarantine.of(host);
@@ -201,14 +204,14 @@ fn note(id: u64, record: &MemberRecord) -> Op {
     put(keys::member(id), keys::write(record), None)
 }
 
-/// Records the keys of members. Returns `None` if there is nothing to record.
+/// Records the public keys of members. Returns `None` if there is nothing to record.
 pub fn notes(members: &[(u64, MemberRecord)], fence: LeaderClaim) -> Option<Txn> {
     let then: Vec<Op> = members.iter().map(|(id, record)| note(*id, record)).collect();
     (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })
 }
 
-/// Replaces the voters' URLs of revision `seen`. Returns `None` for an empty list, which would cut
-/// off all hosts.
+/// Replaces the voters' URLs, if their record is still at revision `seen`. Returns `None` for an
+/// empty list, which would cut off all hosts.
 pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) -> Option<Txn> {
     let when = vec![fence.holds(), unchanged(keys::endpoints(), seen)];
     let then = vec![put(keys::endpoints(), keys::write(list), None)];

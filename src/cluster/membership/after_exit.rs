@@ -1,18 +1,19 @@
-//! Selects the next step when etcd has exited by itself. A member is given up only if other members
-//! have its data. If only a person can solve the problem, etcd is restarted after long pauses.
+//! Selects the next step when etcd has exited by itself. The agent abandons its member only if
+//! other members have its data. If only a person can solve the problem, etcd is restarted after
+//! long pauses.
 
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
 
-/// How many times in a row the same failure may happen.
+/// After this many identical failures in a row, the agent stops restarting etcd quickly.
 pub const TRIES: u32 = 5;
 
 /// Why etcd has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// Its log gives this reason.
+    /// etcd's log gives this reason.
     Logged(Class),
-    /// A signal that the agent did not send ended etcd.
+    /// etcd was killed by a signal that did not come from the agent.
     Signal,
     /// The reason is not known.
     Unknown,
@@ -25,7 +26,7 @@ pub struct EtcdExit {
     pub cause: Cause,
     /// The stage of the membership.
     pub phase: Phase,
-    /// The other voters have a quorum without this one, so they have its data too.
+    /// The other voters have a quorum without this member, so they have its data too.
     pub others: bool,
     /// How many times in a row etcd exited for this reason, including this time.
     pub times: u32,
@@ -36,9 +37,9 @@ pub struct EtcdExit {
 pub enum AfterExit {
     /// Start etcd again after a pause.
     Again,
-    /// Archive the data, for this reason, and offer to serve.
+    /// Archive the data and offer to join again. The value is the reason, for the archive's name.
     Rejoin(&'static str),
-    /// The member cannot come back: ask for its removal, then offer to serve as a new one.
+    /// The member cannot come back: ask for its removal, then offer to join as a new member.
     GiveUp,
     /// Wait for a long time before the next attempt, and report that a person has to solve the
     /// problem.
@@ -52,22 +53,24 @@ pub fn next(end: EtcdExit) -> AfterExit {
     match end.cause {
         Cause::Logged(Class::Removed) => AfterExit::Rejoin("removed"),
         // A joining member has no data of its own, and keeps other hosts from joining. So the host
-        // gives this member up and asks to join again. This also applies to a version error, since
+        // abandons this member and asks to join again. This also applies to a version error, since
         // etcd reports the same error if the member that it contacted was merely down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
-        // The member that etcd contacted may have just restarted and returned an old list.
+        // Rejoin only after repeated failures: the contacted member may have just restarted and
+        // returned an old member list.
         Cause::Logged(Class::StaleList) if last => AfterExit::Rejoin("stale"),
         Cause::Logged(Class::Amnesia | Class::Disk) if member && end.others => AfterExit::GiveUp,
-        // A single panic may be transient. After five panics in a row, the data count as the cause.
+        // A single panic may be transient. After five panics in a row, assume that the data are
+        // damaged.
         Cause::Logged(Class::Panic) if last && member && end.others => AfterExit::GiveUp,
         _ if last => AfterExit::Rest,
         _ => AfterExit::Again,
     }
 }
 
-/// Counts exits for the same reason in a row.
+/// Counts consecutive exits that have the same reason.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Streak {
     last: Option<Cause>,

@@ -1,8 +1,9 @@
-//! The membership of one host as a state machine: find the cluster, offer to serve, start etcd,
-//! serve, and begin again.
+//! The membership of one host as a state machine: find the cluster, offer to join, start etcd, run
+//! as a member, and start over after a removal.
 //!
-//! The shell reports events and carries out commands. Only one command with an outcome is under way
-//! at a time: its outcome arrives as an event, and a later command replaces it.
+//! The I/O layer (`shell`) reports events and carries out commands. At most one command awaits its
+//! result at a time. The result arrives as an event, unless a later command has replaced the
+//! pending command.
 
 use std::time::Duration;
 
@@ -22,18 +23,18 @@ pub use machine::Membership;
 /// The health of our own etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// It has the expected cluster ID and member ID.
+    /// etcd has the expected cluster ID and member ID.
     pub ours: bool,
-    /// It knows a leader.
+    /// etcd knows a leader.
     pub led: bool,
-    /// It has no vote.
+    /// The member is a learner.
     pub learner: bool,
 }
 
 /// The nomination of this host as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nomination {
-    /// The change that added the member.
+    /// The number of the change that added the member.
     pub seq: i64,
     /// The member's id.
     pub member: u64,
@@ -43,13 +44,13 @@ pub struct Nomination {
 /// refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The start was decided.
+    /// The agent has selected its first step.
     Begin {
         /// The selected first step.
         start: Start,
         /// The phase in the state directory.
         phase: Phase,
-        /// The member in the state directory.
+        /// The member ID in the state directory.
         member: Option<u64>,
     },
     /// The current command has succeeded.
@@ -63,13 +64,13 @@ pub enum Event {
     Silent,
     /// A member rejects this host, or belongs to another cluster. The current command continues.
     Barred,
-    /// The name claim was lost or renewed. The offer to serve expires with the old claim.
+    /// The name claim was lost or renewed. The offer to run etcd expires with the old claim.
     Claim,
     /// The current nomination of this host.
     Order(Option<Nomination>),
     /// The result of a probe of our etcd.
     Look {
-        /// Its answer, if there was one.
+        /// etcd's answer, if there was one.
         health: Option<Health>,
         /// More than half of the voters answered recently.
         quorum: bool,
@@ -78,11 +79,11 @@ pub enum Event {
     ChildEnded {
         /// The reason. The text is etcd's last log line.
         cause: Cause,
-        /// The other voters have a quorum without this one.
+        /// The other voters have a quorum without this member.
         others: bool,
     },
-    /// The other members have a quorum, and their list does not contain our member. Our etcd does
-    /// not know this.
+    /// The other members have a quorum, and their list does not contain our member. Our etcd has
+    /// not noticed its removal.
     Unlisted,
     /// Time has passed.
     Time,
@@ -115,9 +116,9 @@ pub enum Follows {
     CreateAgain,
     /// The host asks the other members for another attempt.
     AskAgain,
-    /// The host offers to serve again.
+    /// The host offers to join again.
     Volunteer,
-    /// The member is given up.
+    /// The host abandons its member and requests the member's removal.
     GiveUp,
 }
 
@@ -132,9 +133,10 @@ pub enum Command {
     Kill,
     /// Add our own etcd to the endpoints of the store.
     UseOwn,
-    /// Ask all known hosts until the cluster answers, and check that this host belongs to it.
+    /// Ask all known hosts until the cluster answers, and check that this host belongs to that
+    /// cluster.
     Seek,
-    /// Write the offer to serve, and retry until the store accepts it.
+    /// Write the offer to run etcd, and retry until the store accepts it.
     Offer {
         /// When the host made its first offer. The longest waiting host comes first.
         since: Duration,
@@ -150,7 +152,7 @@ pub enum Command {
     /// Start etcd.
     Spawn(Mode),
     /// Store the IDs of our etcd and the phase `member`. The host that creates a cluster writes the
-    /// cluster's records before that.
+    /// cluster's records first.
     Accept {
         /// How etcd was started.
         mode: Mode,
@@ -176,14 +178,14 @@ impl Command {
     }
 }
 
-/// How often to probe our etcd. The first probe of each kind comes at once, the next ones after a
-/// pause.
+/// How often to probe our etcd. When the variant changes, the first probe runs at once. Later
+/// probes follow at intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeTiming {
-    /// It is starting.
+    /// etcd is starting.
     Starting,
-    /// It has no vote, or knows no leader.
+    /// The member is a learner, or knows no leader.
     Waiting,
-    /// It is a voter.
+    /// The member is a voter.
     Voting,
 }

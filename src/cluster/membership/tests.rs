@@ -47,19 +47,19 @@ fn begun(start: Start, phase: Phase) -> (Membership, Vec<Command>) {
     (one, said)
 }
 
-/// Sends these events to the machine in their order. Returns the commands after the last one.
+/// Sends these events to the state machine in order. Returns the commands for the last event.
 fn tell(one: &mut Membership, at: u64, events: &[Event]) -> Vec<Command> {
     events.iter().map(|event| one.step(seconds(at), *event)).last().unwrap_or_default()
 }
 
-/// A host that has written its offer to serve.
+/// A host that has written its offer to run etcd.
 fn volunteer() -> Membership {
     let (mut one, _) = begun(Start::Seek, Phase::None);
     tell(&mut one, 0, &[Done, Done]);
     one
 }
 
-/// A host whose etcd has run since second 0 and is not accepted yet.
+/// A host whose etcd has run since second 0 and has not reported a leader yet.
 fn starting(phase: Phase) -> Membership {
     let founds = phase == Phase::Bootstrapping;
     let (mut one, said) = begun(if founds { Start::FoundAgain } else { Start::Spawn }, phase);
@@ -186,7 +186,7 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         Text("this member was removed from the cluster; data moved to archive/"),
     );
     for phase in [Phase::Member, Phase::Leaving] {
-        // Its etcd waits for voters that no longer exist.
+        // The host's etcd waits for voters that no longer exist.
         let mut one = starting(phase);
         assert_eq!(tell(&mut one, 60, &[mute(true), Unlisted]), [removed, Kill]);
         assert_eq!(one.step(seconds(61), Unlisted), [removed], "etcd is already stopping");
@@ -194,20 +194,20 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(one.step(seconds(62), Unlisted), [], "archiving is under way");
         assert_eq!(one.step(seconds(62), Done), [Seek], "the agent keeps running");
         assert_eq!(one.step(seconds(63), Unlisted), [], "it has no member any more");
-        // The host waits before it starts etcd again, or before it asks the others to correct the
-        // list.
+        // The removal is noticed during the pause before a restart, or while the member's URLs are
+        // being corrected.
         let mut one = starting(phase);
         tell(&mut one, 5, &[ended(Cause::Unknown)]);
         assert_eq!(one.step(seconds(5), Unlisted), [removed, Archive("removed")]);
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(one.step(seconds(1), Unlisted), [removed, Archive("removed")]);
         assert_eq!(one.step(seconds(1), Done), [Seek], "the pending command is dropped");
-        // etcd is about to start. The next check comes after that.
+        // While etcd is being spawned, the event is ignored. The next check repeats it.
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // A host that is not a member yet learns of its removal from its nomination.
+    // A host that is not a member yet learns of its removal when its nomination is deleted.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -249,7 +249,8 @@ fn member_without_a_leader_waits_for_quorum() {
     for (phase, event, said) in [
         (Phase::Member, look(true, false, false), waits(few)),
         (Phase::Joining, look(true, false, true), waits(few)),
-        // If etcd does not answer at all, the answers of the other members decide.
+        // If etcd does not answer at all, the status depends on whether the other members have a
+        // quorum.
         (Phase::Member, mute(false), waits(few)),
         (Phase::Member, mute(true), vec![]),
         (Phase::Joining, mute(false), vec![]),
@@ -315,8 +316,7 @@ fn each_etcd_exit_has_its_commands() {
             got = one.step(now, ChildEnded { cause: Cause::Logged(class), others });
             now = one.until().unwrap_or(now);
             one.step(now, Time);
-            // These commands come before etcd runs again: the correction of the list, and the
-            // start.
+            // Complete the URL correction and the spawn, so that etcd runs again.
             while matches!(one.in_hand(), Some(Readdress | Spawn(_))) {
                 one.step(now, Done);
             }
@@ -326,7 +326,8 @@ fn each_etcd_exit_has_its_commands() {
             assert_eq!(now - ended, seconds(60), "{class:?}: time for a repair");
         }
     }
-    // The data stay until the request is written. Meanwhile the status says why the write fails.
+    // The data stay until the removal request is written. Meanwhile the status says why the write
+    // fails.
     let mut one = voter();
     tell(&mut one, 1, &[ended(Cause::Logged(Class::Disk))]);
     assert_eq!(one.step(seconds(2), Event::Silent), [Say(Role::Blocked, Heard)]);
@@ -424,7 +425,7 @@ fn removed_member_stays_out_with_no_rejoin() {
         assert_eq!(next, in_hand, "{said:?}");
         assert_eq!(matches!(said[..], [Say(Role::Removed, Text(_))]), no_rejoin, "{said:?}");
     }
-    // A host that only tried to join was never a member.
+    // `--no-rejoin` does not apply to a host that was removed while it was still joining.
     let joiner = Event::Begin { start: Start::Archive, phase: Phase::Joining, member: Some(70) };
     assert_eq!(said_of(Membership::new(true, true), joiner).1, Some(Seek));
 }
@@ -475,7 +476,7 @@ fn failed_write_is_repeated_before_other_commands() {
     assert_eq!(one.step(seconds(12), Time), STARTS);
 }
 
-/// A random environment of the machine: it selects events that are possible in the present state.
+/// Drives the state machine with random events that are possible in its current state.
 struct Walk {
     one: Membership,
     child: bool,
@@ -572,7 +573,7 @@ impl Walk {
                 _ => {}
             }
         }
-        // The machine is never stuck, unless it waits for a person.
+        // The state machine is never stuck, unless it waits for a person.
         let one = &self.one;
         let waits = one.in_hand().is_some() || one.until().is_some() || one.looks().is_some();
         assert!(waits || one.awaits_order() || self.killed || self.rests, "stuck: {one:?}");

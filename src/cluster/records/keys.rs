@@ -1,9 +1,9 @@
-//! The keys of the cluster in the store, and the JSON records behind them.
+//! The keys of the cluster in the store, and the JSON records stored under them.
 //!
-//! A record that this version cannot read is `None`, never a default; only fields that were added
-//! later have defaults. Records hold no deadlines as times of day, since clocks of hosts differ.
-//! Instead, records hold numbers of seconds, which count from when a host first sees the record.
-//! [`crate::cluster::leader::writes`] shows which host writes which record.
+//! Parsing returns `None` for a record that this version cannot read. Only fields that were added
+//! in later versions have defaults. Records hold no deadlines as times of day, since clocks of
+//! hosts differ. Instead, records hold numbers of seconds, which count from when a host first sees
+//! the record. [`crate::cluster::leader::writes`] shows which host writes which record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::store::PREFIX;
 /// The format version of the records.
 pub const VERSION: u32 = 1;
 
-/// The cluster's own record.
+/// The key of the [`ClusterRecord`].
 pub fn cluster() -> String {
     format!("{PREFIX}cluster")
 }
@@ -29,17 +29,17 @@ pub fn size() -> String {
     format!("{PREFIX}size")
 }
 
-/// The claim to the role of the controller.
+/// The key that the current controller holds.
 pub fn controller() -> String {
     format!("{PREFIX}controller")
 }
 
-/// The current membership change.
+/// The key of the current membership change.
 pub fn change() -> String {
     format!("{PREFIX}change")
 }
 
-/// The controller's last view of the cluster, and its reasons for making no further change.
+/// The key under which the controller explains why it makes no further change.
 pub fn decision() -> String {
     format!("{PREFIX}decision")
 }
@@ -49,12 +49,12 @@ pub fn histories() -> String {
     format!("{PREFIX}history/")
 }
 
-/// A finished change. The number is padded, so that the keys sort by age.
+/// The key of a finished change. The number is padded, so that the keys sort by age.
 pub fn history(seq: i64) -> String {
     format!("{PREFIX}history/{seq:020}")
 }
 
-/// The client URLs of the voters.
+/// The key that lists the client URLs of the voters.
 pub fn endpoints() -> String {
     format!("{PREFIX}endpoints")
 }
@@ -64,17 +64,17 @@ pub fn tokens() -> String {
     format!("{PREFIX}token/")
 }
 
-/// The record of a join token.
+/// The key of the record of a join token.
 pub fn token(id: &str) -> String {
     format!("{}{}", tokens(), encode_segment(id))
 }
 
-/// The prefix of the records about members' keys.
+/// The prefix of the records that hold the members' public keys.
 pub fn members() -> String {
     format!("{PREFIX}member/")
 }
 
-/// The record about a member's key.
+/// The store key of the record that holds a member's public key.
 pub fn member(id: u64) -> String {
     format!("{}{}", members(), show_id(id))
 }
@@ -84,7 +84,7 @@ pub fn revocations() -> String {
     format!("{PREFIX}revoked/")
 }
 
-/// A revoked certificate, by the SHA-256 of its public key.
+/// The store key of a revoked certificate. `key` is the SHA-256 of the certificate's public key.
 pub fn revoked(key: &str) -> String {
     format!("{}{key}", revocations())
 }
@@ -94,9 +94,9 @@ pub fn revoked(key: &str) -> String {
 pub enum PerHost {
     /// A running agent's claim to its name.
     Host,
-    /// A spare's offer to serve.
+    /// A spare's offer to run etcd.
     Volunteer,
-    /// The nomination of a host, which makes it start its etcd.
+    /// The nomination of a host, which tells its agent to start etcd as a new member.
     Nominate,
     /// A request that a host's member leaves.
     Leave,
@@ -161,14 +161,14 @@ pub struct ClusterRecord {
     pub v: u32,
     /// A random ID, made when the cluster was created.
     pub uuid: String,
-    /// The token for etcd, random for each cluster.
+    /// etcd's `--initial-cluster-token`, random for each cluster.
     pub token: String,
     /// Seconds since 1970, for display only.
     pub created: u64,
     /// How many times the cluster was recovered from a lost quorum.
     pub epoch: u64,
-    /// The heartbeat interval and election timeout of all members. Without them, each member uses
-    /// its own flags.
+    /// The heartbeat interval and election timeout of all members. If `None`, each member uses its
+    /// own flags.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers: Option<Timers>,
 }
@@ -205,7 +205,7 @@ pub struct HostRecord {
     pub instance: String,
     /// A hash of the machine ID.
     pub machine: String,
-    /// The ID of the machine's boot. It shows whether the machine or only the agent has restarted.
+    /// The kernel's boot ID. It shows whether the machine or only the agent has restarted.
     #[serde(default)]
     pub boot: String,
     /// Distinguishes the agent's state directory from a copy on the same machine.
@@ -215,9 +215,9 @@ pub struct HostRecord {
     pub pid: u32,
     /// Seconds since 1970, for display only.
     pub started: u64,
-    /// The client URLs that its etcd has or would have.
+    /// The client URLs of the host's etcd, even if that etcd is not running.
     pub client: Vec<String>,
-    /// The peer URLs that its etcd has or would have.
+    /// The peer URLs of the host's etcd, even if that etcd is not running.
     #[serde(default)]
     pub peer: Vec<String>,
     /// The zone of this host. Hosts in one zone can fail together, so voters are spread over zones.
@@ -225,16 +225,16 @@ pub struct HostRecord {
     pub zone: Option<String>,
     /// The agent's version.
     pub version: String,
-    /// The version of its etcd program.
+    /// The version of the host's etcd program.
     pub etcd: Option<String>,
-    /// The SHA-256 of the public key in its certificate. It is empty without a certificate, and in
-    /// records of earlier versions.
+    /// The SHA-256 of the public key in the host's certificate. It is empty without a certificate,
+    /// and in records of earlier versions.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// Its etcd accepts only peers that present a member certificate.
+    /// The host's etcd accepts only peers that present a member certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
-    /// The CAs that it trusts, and the issuer of its certificate.
+    /// The CAs that the host trusts, and the issuer of its certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<Trust>,
 }
@@ -246,16 +246,16 @@ pub struct VolunteerRecord {
     pub v: u32,
     /// The instance ID of the agent's state directory.
     pub instance: String,
-    /// The peer URLs that its etcd would have.
+    /// The peer URLs that the host would advertise as a member.
     pub peer: Vec<String>,
-    /// The client URLs that its etcd would have.
+    /// The client URLs that the host would advertise as a member.
     pub client: Vec<String>,
-    /// Seconds since 1970; used only to sort spares.
+    /// When the host first made its offer, in seconds since 1970; used only to sort spares.
     pub since: u64,
     /// How many seconds the host asks to wait before it is nominated.
     #[serde(default)]
     pub not_before: u64,
-    /// The version of its etcd program.
+    /// The version of the host's etcd program.
     pub etcd: String,
 }
 
@@ -266,12 +266,12 @@ pub struct ControllerRecord {
     pub v: u32,
     /// The host whose etcd leads.
     pub host: String,
-    /// Its agent's instance.
+    /// The instance ID of the controller's agent.
     pub instance: String,
-    /// Its member id.
+    /// The etcd member ID of the leader.
     #[serde(with = "hex")]
     pub member: u64,
-    /// The raft term in which it leads.
+    /// The raft term of the leader.
     pub term: u64,
 }
 
@@ -304,13 +304,13 @@ impl ChangeKind {
 pub struct ChangeRecord {
     /// [`VERSION`]
     pub v: u32,
-    /// The number of the change, in ascending order.
+    /// The number of the change. Later changes have higher numbers.
     pub seq: i64,
     /// The kind of change.
     pub kind: ChangeKind,
-    /// The host that changes.
+    /// The host whose member is added, promoted or removed.
     pub host: String,
-    /// The member that changes; 0 for an add, whose member has no ID yet.
+    /// The ID of the affected member; 0 when adding a member, which has no ID yet.
     #[serde(with = "hex")]
     pub member: u64,
     /// The peer URLs of an added host.
@@ -321,7 +321,7 @@ pub struct ChangeRecord {
     pub started: u64,
     /// The reason, as text for people.
     pub why: String,
-    /// After this number of seconds, a controller gives the change up.
+    /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]
     pub deadline: u64,
 }
@@ -341,11 +341,11 @@ pub struct NominateRecord {
     /// The member's id.
     #[serde(with = "hex")]
     pub member: u64,
-    /// The cluster.
+    /// The UUID of the cluster.
     pub uuid: String,
-    /// Its token.
+    /// The cluster's `--initial-cluster-token`.
     pub token: String,
-    /// `name=url` of every member, from etcd's answer to the add.
+    /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
     /// Every member has a member certificate, so the new member can require one from the others.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -361,9 +361,9 @@ fn is_false(flag: &bool) -> bool {
 pub struct MemberRecord {
     /// [`VERSION`]
     pub v: u32,
-    /// Its host.
+    /// The member's host.
     pub host: String,
-    /// The SHA-256 of its public key.
+    /// The SHA-256 of the member's public key.
     pub key: String,
 }
 
@@ -387,7 +387,7 @@ pub struct RevokedRecord {
     pub at: u64,
 }
 
-/// `h/H`: the parts that matter for members and certificates.
+/// `h/H`: the settings of a host that affect its membership and certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteRecord {
     /// The labels of the host.
@@ -434,7 +434,7 @@ pub struct EndpointsRecord {
     pub v: u32,
     /// The epoch of the list, as in [`ClusterRecord::epoch`].
     pub epoch: u64,
-    /// The number of the list, in ascending order.
+    /// The number of the list. Later lists have higher numbers.
     pub seq: u64,
     /// The voters, by host.
     pub list: Vec<Endpoint>,
@@ -443,12 +443,12 @@ pub struct EndpointsRecord {
 /// One voter in [`EndpointsRecord`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// Its host.
+    /// The voter's host.
     pub host: String,
-    /// Its id.
+    /// The voter's ID.
     #[serde(with = "hex")]
     pub member: u64,
-    /// Its client URLs.
+    /// The voter's client URLs.
     pub urls: Vec<String>,
 }
 
@@ -459,7 +459,7 @@ pub struct QuarantineRecord {
     pub v: u32,
     /// How many seconds the host has to wait.
     pub seconds: u64,
-    /// How many times in a row it failed to join.
+    /// How many times in a row the host failed to join.
     pub fails: u32,
     /// The reason, as text for people.
     pub why: String,
@@ -472,7 +472,7 @@ pub struct OrderRecord {
     pub v: u32,
     /// `leave` or `restart`.
     pub what: String,
-    /// The host on which a person gave the order.
+    /// The host on which a person ran the command.
     pub by: String,
     /// Seconds since 1970, for display only.
     pub at: u64,

@@ -1,5 +1,5 @@
-//! etcd's heartbeat interval and election timeout. Values that etcd rejects, or that would lead to
-//! endless elections, are rejected before etcd starts.
+//! etcd's heartbeat interval and election timeout. Before etcd starts, the agent rejects values
+//! that are invalid or would cause endless elections.
 
 use std::fmt;
 
@@ -15,7 +15,8 @@ pub struct Timers {
     pub election: u32,
 }
 
-/// How many heartbeats fit into the election timeout, if only one of the two values is given.
+/// The ratio of election timeout to heartbeat interval, used if only one of the two values is
+/// given.
 const USUAL: u32 = 10;
 /// The minimum number of heartbeats per election timeout; etcd rejects fewer.
 const FEWEST: u32 = 5;
@@ -36,7 +37,7 @@ impl Timers {
     /// derived from the other one.
     ///
     /// # Errors
-    /// One sentence: the values do not fit each other, or etcd rejects them.
+    /// A value is out of range, or the election timeout is too short for the heartbeat interval.
     pub fn new(
         heartbeat: Option<u32>,
         election: Option<u32>,
@@ -67,7 +68,7 @@ impl Timers {
         let (cluster, asked) = (cluster?, asked?);
         (cluster != asked).then(|| {
             format!(
-                "the cluster uses --etcd-heartbeat {} and --etcd-election {}, as when it was \
+                "the cluster uses --etcd-heartbeat {} and --etcd-election {}, set when it was \
                  created; this member ignores its own values, {} and {}",
                 cluster.heartbeat, cluster.election, asked.heartbeat, asked.election
             )
@@ -75,7 +76,7 @@ impl Timers {
     }
 }
 
-/// Timers that do not fit each other.
+/// An invalid combination of heartbeat interval and election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimersError(Timers);
 
@@ -123,7 +124,7 @@ mod tests {
         let said = Timers::disregarded(Some(short), Some(usual)).unwrap();
         assert_eq!(
             said,
-            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, as when it was \
+            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, set when it was \
              created; this member ignores its own values, 100 and 1000"
         );
     }

@@ -17,22 +17,22 @@ use crate::ident::counted;
 
 pub mod text;
 
-/// The document, version 1.
+/// The cluster status report, in format version 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// [`super::records::keys::VERSION`]
     pub v: u32,
-    /// When it was made, in seconds since 1970.
+    /// When the report was made, in seconds since 1970.
     pub at: u64,
     /// The host whose agent was asked.
     pub host: String,
-    /// The role of that host.
+    /// The role of the reporting host.
     pub role: Role,
-    /// Why the host does not have the role that it should have.
+    /// Why the host is waiting, blocked or otherwise not in its normal role.
     pub reason: Option<String>,
-    /// The instance ID of its state directory.
+    /// The instance ID of the host's state directory.
     pub instance: String,
-    /// The version of its etcd program.
+    /// The version of the host's etcd program.
     pub etcd: Option<String>,
     /// `None` until the host has seen a cluster.
     pub cluster: Option<Cluster>,
@@ -43,15 +43,15 @@ pub struct Report {
 pub struct Cluster {
     /// The UUID of the cluster.
     pub uuid: String,
-    /// When it was created, in seconds since 1970.
+    /// When the cluster was created, in seconds since 1970.
     pub created: Option<u64>,
-    /// How many times it was recovered from a lost quorum.
+    /// How many times the cluster was recovered from a lost quorum.
     pub epoch: Option<u64>,
     /// The desired size; `None` until it was read from the store.
     pub desired: Option<u16>,
     /// The number of voters.
     pub voters: usize,
-    /// How many of them answer.
+    /// How many voters answer.
     pub up: usize,
     /// More than half of the voters follow one leader.
     pub quorum: bool,
@@ -69,7 +69,7 @@ pub struct Cluster {
     pub note: Option<String>,
     /// Whether the store could be read. Otherwise only members are known.
     pub readable: bool,
-    /// The writes that authentication restricts; `None` while it is disabled.
+    /// Describes which writes are restricted; `None` while authentication is disabled.
     #[serde(default)]
     pub protected: Option<String>,
 }
@@ -77,43 +77,43 @@ pub struct Cluster {
 /// One host of a report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostReport {
-    /// Its name; empty for a member that no record names.
+    /// The host name; empty for a member whose host is unknown.
     pub host: String,
-    /// Its role; `None` if that is not known.
+    /// The host's role; `None` if that is not known.
     pub role: Option<Role>,
-    /// Its agent; `None` if no agent claims the name.
+    /// The host's agent; `None` if no agent claims the name.
     pub agent: Option<AgentReport>,
-    /// Its etcd; `None` if the host is not a member.
+    /// The host's etcd; `None` if the host is not a member.
     pub member: Option<MemberReport>,
-    /// Why it keeps its present role.
+    /// Why the host keeps its present role.
     pub why: Vec<String>,
 }
 
 /// The agent of a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentReport {
-    /// Its version.
+    /// The agent's version.
     pub version: String,
-    /// When it was started, in seconds since 1970.
+    /// When the agent was started, in seconds since 1970.
     pub started: u64,
-    /// Its process.
+    /// The agent's process ID.
     pub pid: u32,
-    /// The version of its etcd program; `None` if it never runs one.
+    /// The version of the agent's etcd program; `None` if it never runs one.
     pub etcd: Option<String>,
 }
 
 /// The member of a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
-    /// Its id, 16 hex digits.
+    /// The etcd member ID, as 16 hex digits.
     pub id: String,
-    /// It answers, and knows a leader.
+    /// The member answers, and knows a leader.
     pub up: bool,
-    /// It is the leader.
+    /// The member is the leader.
     pub leader: bool,
     /// When the reporting host last saw the member start or stop answering, in seconds since 1970.
     pub since: u64,
-    /// The status that it reports; `None` if it does not answer.
+    /// The status that the member reports; `None` if it does not answer.
     pub health: Option<Health>,
     /// The URLs for clients.
     pub client: Vec<String>,
@@ -124,24 +124,24 @@ pub struct MemberReport {
 /// The status that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// The version of its etcd.
+    /// The version of the member's etcd.
     pub version: String,
-    /// The raft term that it is in.
+    /// The raft term that the member is in.
     pub term: u64,
-    /// The end of its log.
+    /// The index of the member's last log entry.
     pub index: u64,
-    /// How much of the log it has applied.
+    /// The index of the last log entry that the member has applied.
     pub applied: u64,
-    /// How many log entries it is behind the longest log.
+    /// How many log entries the member is behind the longest log.
     pub lag: u64,
-    /// The size of its data.
+    /// The size of the member's data.
     pub db_bytes: u64,
-    /// The part of this size that is in use.
+    /// How many of `db_bytes` are in use.
     pub db_used_bytes: u64,
 }
 
 impl Health {
-    /// `longest` is the end of the longest log of all members.
+    /// `longest` is the highest log index among all members.
     fn new(status: &MemberStatus, longest: u64) -> Health {
         Health {
             version: status.version.map(|version| version.to_string()).unwrap_or_default(),
@@ -159,9 +159,9 @@ impl Health {
 pub struct Facts<'a> {
     /// Seconds since 1970.
     pub now: u64,
-    /// Its host.
+    /// The reporting agent's host.
     pub host: &'a str,
-    /// Its own status.
+    /// The reporting agent's own status.
     pub status: &'a ClusterStatus,
     /// The status of each member that answers, by id.
     pub members: &'a BTreeMap<String, MemberStatus>,

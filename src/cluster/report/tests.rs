@@ -1,5 +1,5 @@
 //! Tests of the report's text in each role, against the files in `golden/`. `QUORATE_BLESS=1`
-//! writes them again.
+//! regenerates these files.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::store::Entry;
 /// 2026-11-22 10:40:00 UTC.
 const NOW: u64 = 1_795_344_000;
 
-/// The data of a report. Each test changes a part of them.
+/// The data of a report. Each test changes some fields.
 struct Scene {
     host: &'static str,
     status: ClusterStatus,

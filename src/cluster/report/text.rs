@@ -1,11 +1,11 @@
-//! A report as text: facts, then a table of hosts, then the hosts that wait and why.
+//! Formats a report as text: a summary, then a table of hosts, then the hosts that wait and why.
 
 use super::{Cluster, HostReport, Report};
 use crate::cluster::time;
 use crate::cluster::topology::status::Role;
 use crate::ident::counted;
 
-/// The text, with a final line break.
+/// Formats the report, with a final line break.
 pub fn render(report: &Report) -> String {
     let mut out = Lines::default();
     let etcd = report.etcd.as_ref().map(|v| format!(", etcd {v}")).unwrap_or_default();
@@ -129,7 +129,7 @@ fn state(host: &HostReport, report: &Report) -> String {
     }
 }
 
-/// A size in its largest useful unit.
+/// Formats a size in B, KiB, MiB or GiB.
 pub fn bytes(n: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match UNITS.iter().find(|(size, _)| n >= *size) {

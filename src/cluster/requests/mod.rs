@@ -1,5 +1,5 @@
-//! Requests about the cluster and their answers, as they pass through the agent's socket. Fields
-//! are only ever added.
+//! Requests about the cluster and their answers, as they pass through the agent's socket. For
+//! compatibility, new versions may add fields but never remove any.
 
 pub mod permit;
 pub mod roll;
@@ -19,7 +19,7 @@ use super::tls::succession::{Step, View};
 use super::tls::token::NewToken;
 use crate::ident::counted;
 
-/// A request. The agent answers each one once, within [`Request::patience`].
+/// A request. The agent sends exactly one answer, within [`Request::patience`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
@@ -29,25 +29,25 @@ pub enum Request {
     Explain,
     /// A new join token.
     Token {
-        /// How many seconds it is valid.
+        /// How many seconds the token is valid.
         seconds: u64,
-        /// How many hosts may use it.
+        /// How many hosts may use the token.
         uses: u16,
     },
     /// A new join token for hosts that share names and addresses with others.
     SharedToken {
-        /// How many seconds it is valid.
+        /// How many seconds the token is valid.
         seconds: u64,
-        /// How many hosts may use it.
+        /// How many hosts may use the token.
         uses: u16,
-        /// The names and addresses.
+        /// The names and addresses that the hosts may share.
         shared: Vec<String>,
     },
     /// A new token for a machine that deploys without an agent.
     DeployerToken {
-        /// How many seconds it is valid.
+        /// How many seconds the token is valid.
         seconds: u64,
-        /// How many machines may use it.
+        /// How many machines may use the token.
         uses: u16,
     },
     /// Show or change the desired size.
@@ -57,7 +57,7 @@ pub enum Request {
         /// Only show the plan.
         dry: bool,
     },
-    /// A host leaves.
+    /// Make a host leave the cluster.
     Leave {
         /// The host's name. The default is the host whose agent receives the request.
         host: Option<String>,
@@ -66,33 +66,33 @@ pub enum Request {
     },
     /// Remove a member.
     Remove {
-        /// Its host.
+        /// The member's host name.
         host: String,
-        /// Remove it even if it does not count as dead.
+        /// Remove the member even if it does not count as dead.
         force: bool,
         /// Only show the plan.
         dry: bool,
     },
     /// Make another voter the leader.
     MoveLeader {
-        /// Its host.
+        /// The member's host name.
         host: String,
     },
     /// Announce a planned absence of a host.
     Away {
-        /// Its name.
+        /// The host name.
         host: String,
         /// The duration in seconds; 0 cancels the absence.
         seconds: u64,
     },
-    /// The agent of a host restarts.
+    /// Restart the agent of a host.
     Restart {
-        /// Its name.
+        /// The host name.
         host: String,
     },
     /// The finished membership changes.
     History,
-    /// The state directory is recovered, and its agent starts again.
+    /// Recover the cluster on this host, and restart the agent.
     Recover {
         /// Identifies the request in the outcome file of the state directory.
         request: String,
@@ -101,11 +101,11 @@ pub enum Request {
     },
     /// Save a snapshot in the agent's state directory.
     SnapshotSave,
-    /// Return the data that a command on this host needs to reach the store.
+    /// Return the URLs and credentials that a command on this host needs to reach the store.
     StoreAccess,
     /// Replace the CA that issues the certificates.
     Authority {
-        /// The step of the change.
+        /// The step of the CA replacement to carry out.
         step: Step,
     },
 }
@@ -116,7 +116,7 @@ impl Request {
         Duration::from_secs(match self {
             Request::Status | Request::Explain | Request::History | Request::Token { .. } => 10,
             Request::SharedToken { .. } | Request::DeployerToken { .. } => 10,
-            // The time depends on the amount of data, and the disk may be slow.
+            // These requests may save a snapshot, which takes long with much data or a slow disk.
             Request::SnapshotSave | Request::Size { .. } | Request::Remove { .. } => 300,
             _ => 20,
         })
@@ -143,7 +143,7 @@ pub enum Answer {
     Authority(View),
     /// The answer to [`Request::StoreAccess`].
     StoreAccess(Box<StoreAccess>),
-    /// The request was carried out; one sentence.
+    /// The request was carried out. The text describes the result.
     Said(String),
     /// The agent runs standalone, without a cluster.
     Alone,
@@ -153,7 +153,8 @@ pub enum Answer {
     Failed(String),
 }
 
-/// The data that a command needs to reach the store. Only the agent's user can request them.
+/// The URLs and credentials that a command needs to reach the store. Only the user that runs the
+/// agent can request them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreAccess {
     /// The name of the host whose agent answers.
@@ -162,7 +163,7 @@ pub struct StoreAccess {
     pub urls: Vec<String>,
     /// The ID of the cluster.
     pub cluster: Option<u64>,
-    /// Whether agents run the etcd processes.
+    /// Whether quorate agents run the etcd members; `false` for an external etcd cluster.
     pub ours: bool,
     /// A URL, and the name to expect in its server's certificate instead of the URL's host.
     pub alias: Option<(String, String)>,
@@ -183,7 +184,7 @@ pub struct Planned {
     pub wanted_before: Option<u16>,
     /// The host that the request is about.
     pub host: Option<String>,
-    /// Its member, 16 hex digits.
+    /// The etcd member ID of `host`, as 16 hex digits.
     pub member: Option<String>,
     /// The planned steps.
     pub plan: Plan,

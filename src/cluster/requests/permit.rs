@@ -11,7 +11,7 @@ use crate::cluster::quorum::quorum;
 use crate::cluster::topology::records::Records;
 use crate::ident::counted;
 
-/// The data for checking requests.
+/// The cluster state against which requests are checked.
 pub struct RequestContext {
     /// The last situation that the controller saw.
     pub seen: DecisionInput,
@@ -26,7 +26,7 @@ pub struct Permitted {
     pub member: Option<u64>,
     /// The resulting changes.
     pub plan: Plan,
-    /// Notes for people, to read before the change.
+    /// Notes that the operator should read before the change.
     pub notes: Vec<String>,
 }
 
@@ -93,8 +93,8 @@ impl RequestContext {
         }
         if n <= self.seen.least() {
             return Err(format!(
-                "this cluster keeps at least {} (--min-cluster-size of the host that created it); \
-                 first let another host join",
+                "this cluster keeps at least {} (set by --min-cluster-size when the cluster was \
+                 created); first let another host join",
                 counted(self.seen.least(), "voter")
             ));
         }
@@ -112,7 +112,7 @@ impl RequestContext {
 /// Checks that a host with this name exists.
 ///
 /// # Errors
-/// One sentence that names the existing hosts.
+/// The host is unknown. The message lists the known hosts.
 pub fn exists(known: &RequestContext, host: &str) -> Result<(), String> {
     known.place(host).map(drop)
 }
@@ -146,7 +146,7 @@ pub fn leave(known: &RequestContext, host: &str) -> Result<Permitted, String> {
     }
 }
 
-/// Checks that the controller can remove a member that does not return.
+/// Checks that the controller can remove a member without the help of that member's agent.
 ///
 /// # Errors
 /// The reason for the rejection, in one sentence.
@@ -208,7 +208,8 @@ fn fewer(plan: &Plan) -> Vec<String> {
     lost.then(note).into_iter().collect()
 }
 
-/// Returns the new leader, or `None` if this host leads already.
+/// Checks that `host` can become the leader. Returns its member ID, or `None` if it is the leader
+/// already.
 ///
 /// # Errors
 /// The reason for the rejection, in one sentence.

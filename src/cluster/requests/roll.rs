@@ -65,7 +65,7 @@ pub fn next(
             Err(why) => NextRestart::Wait(why),
         };
     };
-    // An unhealthy host does not get better by waiting, and restarting it does no harm.
+    // Restart an unhealthy host at once: waiting would not help, and its member is down anyway.
     if !up(first) && first.agent.is_some() {
         return NextRestart::Restart(first.host.clone());
     }
@@ -117,8 +117,8 @@ pub fn well(report: &Report, allow_gap: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// The largest allowed lag. Members are asked one after the other while writes continue, so a small
-/// difference is normal.
+/// How many log entries a healthy member may lag behind. Members are asked one after the other
+/// while writes continue, so a small difference is normal.
 const LAG: u64 = 100;
 
 fn slack(cluster: &Cluster) -> usize {

@@ -1,6 +1,6 @@
-//! Requests and answers at the join port, and where that port is. A host can ask only for its own
-//! certificate. A host with a token does not have to prove that it owns the other names in the
-//! certificate.
+//! The protocol and the URLs of the join port, where hosts request certificates. A host can ask
+//! only for its own certificate. A host with a token does not have to prove that it owns the
+//! additional DNS names and addresses that it requests.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,29 +10,29 @@ use crate::cluster::StartError;
 use crate::cluster::address::{Addresses, Url};
 use crate::ident::HostName;
 
-/// The flag of the join port.
+/// The flag that sets the join port.
 pub const FLAG: &str = "--join-port";
 /// The path for certificate requests.
 pub const CERTIFICATE: &str = "/1/certificate";
 /// The path for requests for the CA's key.
 pub const AUTHORITY: &str = "/1/authority";
-/// The distance from the client port to the join port. The port between them is for members.
+/// The distance from the client port to the join port. The port between them is the peer port.
 const OFFSET: u16 = 2;
 /// How many names one certificate may have: more than any host has addresses.
 const NAMES: usize = 64;
 /// The length of a public key in bytes: an uncompressed point on P-256.
 pub const KEY: usize = 65;
 
-/// Requests a certificate, with a token or with the present certificate.
+/// A certificate request, authenticated by a token or by the host's current certificate.
 #[derive(Serialize, Deserialize)]
 pub struct Request {
     /// `ID.SECRET`
     pub token: Option<String>,
     /// The host.
     pub host: String,
-    /// Its names and addresses.
+    /// The host's names and addresses.
     pub names: Vec<String>,
-    /// Its public key, as hex digits.
+    /// The host's public key, as hex digits.
     pub key: String,
     /// The host is or becomes a member. Earlier versions did not send this.
     #[serde(default)]
@@ -53,8 +53,8 @@ pub struct Grant {
 pub struct KeyRequest {
     /// The host.
     pub host: String,
-    /// The SHA-256 of the requested key's public half. Without it, the request is for the key that
-    /// issues certificates now.
+    /// The SHA-256 of the public key of the requested CA. If `None`, the request is for the key
+    /// that issues certificates now.
     #[serde(default)]
     pub of: Option<String>,
 }
@@ -69,7 +69,7 @@ pub struct KeyGrant {
 /// The answer to a rejected request.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JoinRefused {
-    /// Why.
+    /// The reason for the rejection.
     pub why: String,
 }
 
@@ -98,13 +98,13 @@ impl Request {
         if let Some(name) = self.names.iter().find(|name| !names::may_be_asked_for(name)) {
             return Err(JoinRefusal::Name { name: name.clone() });
         }
-        // The first byte shows that both coordinates follow.
+        // A first byte of 4 marks an uncompressed point.
         let key = unhex(&self.key).filter(|key| key.len() == KEY && key.first() == Some(&4));
         key.ok_or(JoinRefusal::Form)
     }
 }
 
-/// Returns the join port for a client port, unless one is `named`.
+/// Returns `named` if it is set, or else the default join port for this client port.
 pub fn port(client: u16, named: Option<u16>) -> Option<u16> {
     named.or_else(|| client.checked_add(OFFSET))
 }
@@ -122,7 +122,7 @@ pub fn urls(addresses: &Addresses, named: Option<u16>) -> Result<Vec<Url>, Start
     let refuse = |why| StartError::BadUrl { flag: FLAG, url: first.text.clone(), why };
     let port = port(first.port, named);
     let port = port.ok_or_else(|| {
-        refuse("the default port (client port + 2) does not exist; choose another")
+        refuse("the default port (client port + 2) exceeds 65535; choose another")
     })?;
     let served = addresses.listen_client.iter().chain(&addresses.listen_peer);
     if served.clone().any(|url| url.port == port) {

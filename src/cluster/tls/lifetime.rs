@@ -15,9 +15,9 @@ pub const WARN: u64 = 14 * DAY;
 /// The time in which a certificate is valid, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The first second.
+    /// The start of the period.
     pub from: u64,
-    /// The last second.
+    /// The end of the period, inclusive.
     pub until: u64,
 }
 
@@ -35,7 +35,7 @@ impl Validity {
         self.until - self.until.saturating_sub(self.from) / 3
     }
 
-    /// In how many seconds to check the certificate again.
+    /// Returns the seconds until the next check of the certificate.
     pub fn look_again(&self, now: u64) -> u64 {
         // Check at least once an hour, since the clock may change or a file may be replaced.
         self.renewal().saturating_sub(now).clamp(1, HOUR)

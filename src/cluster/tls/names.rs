@@ -1,5 +1,5 @@
 //! Names in the certificate of a host: its own names and addresses, and the name that identifies it
-//! in the cluster. Only the CA adds the latter.
+//! in the cluster. Only the CA adds the identifying name.
 
 use std::net::SocketAddr;
 
@@ -11,8 +11,8 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// no host can request one.
 const IDENTITY: &str = ".host.quorate";
 
-/// The name in the certificates of members, which they require from each other. No host can have
-/// this name, so none can request it as its own.
+/// The name that marks a member certificate. Members require it in each other's certificates. No
+/// host can have this name, so none can request it as its own.
 pub const MEMBER: &str = "_member.host.quorate";
 
 /// The suffix of the name that identifies a person or program with the right to deploy.
@@ -53,7 +53,8 @@ pub fn advertised(addresses: &Addresses) -> Vec<String> {
 }
 
 /// Returns all names and addresses for this host's certificate. `listen` has the addresses that the
-/// names resolve to. They are included because members check where a connection comes from.
+/// names resolve to. These addresses are included because members check where a connection comes
+/// from.
 pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<String> {
     let mut names = vec![host.to_owned()];
     let behind = listen.iter().filter(|at| !at.ip().is_unspecified()).map(|at| at.ip().to_string());
@@ -80,7 +81,7 @@ pub fn owner<'a>(name: &str, others: &'a [(String, Vec<String>)]) -> Option<&'a 
     others.iter().find(owns).map(|(host, _)| host.as_str())
 }
 
-/// Names are compared without regard to case, and without a dot at their end.
+/// Normalises a name for comparison: lower case, and no trailing dot.
 fn plain(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }

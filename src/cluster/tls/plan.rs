@@ -56,9 +56,9 @@ impl TlsFlags {
 /// The certificate files for the client side or the peer side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate, with the intermediate ones up to the CA.
+    /// The certificate, with the intermediate certificates up to the CA.
     pub cert: PathBuf,
-    /// Its key.
+    /// The certificate's private key.
     pub key: PathBuf,
     /// The CAs that the other side's certificate must come from.
     pub authority: PathBuf,
@@ -70,7 +70,7 @@ pub struct Files {
 pub struct Trust {
     /// The CAs that certificates of servers must come from.
     pub authority: PathBuf,
-    /// Certificate and key.
+    /// The host's own certificate and private key, if any.
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
@@ -79,9 +79,9 @@ pub struct Trust {
 pub enum Plan {
     /// No certificates: connections are not encrypted.
     Plain,
-    /// Files that somebody else maintains.
+    /// Certificate files that the operator provides.
     Files {
-        /// For connections with clients, and as a client.
+        /// The files for etcd's client port, and for the agent's own connections to etcd.
         client: Files,
         /// For connections between members.
         peer: Files,
@@ -92,8 +92,8 @@ pub enum Plan {
     Authority,
 }
 
-/// Selects the source. `tls` is set if the URLs are `https`, and `server` if this host may run
-/// etcd.
+/// Selects the source of the certificates. `tls` is set if the URLs are `https`, and `server` if
+/// this host may run etcd.
 pub fn decide(flags: &TlsFlags, tls: bool, server: bool) -> Result<Plan, TlsError> {
     let needs = |given, missing| Err(TlsError::Needs { given, missing });
     match (&flags.user, &flags.password_file) {
@@ -154,8 +154,8 @@ fn peer(flags: &TlsFlags, client: &Files) -> Result<Files, TlsError> {
 mod tests {
     use super::*;
 
-    /// `c` certificate, `k` key, `a` authority, upper case for peers; `t` token, `T` token file,
-    /// `u` user, `p` password file.
+    /// Builds flags from letters: `c` certificate, `k` key, `a` authority, upper case for peers;
+    /// `t` token, `T` token file, `u` user, `p` password file.
     fn flags(letters: &str) -> TlsFlags {
         let file =
             |letter: char| letters.contains(letter).then(|| PathBuf::from(letter.to_string()));

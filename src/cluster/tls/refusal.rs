@@ -1,5 +1,5 @@
-//! Messages for certificates, tokens and requests that are rejected. They name no secrets, since
-//! they may be printed.
+//! Messages for certificates, tokens and requests that are rejected. The messages contain no
+//! secrets, since they may be printed.
 
 use std::path::PathBuf;
 
@@ -37,7 +37,7 @@ pub enum TlsError {
     /// A file cannot be read, or its content is wrong.
     #[error("{flag} {}: {why}", file.display())]
     File {
-        /// Its flag.
+        /// The flag that names the file.
         flag: &'static str,
         /// The file.
         file: PathBuf,
@@ -61,7 +61,7 @@ pub enum TlsError {
     Expired {
         /// The certificate.
         cert: PathBuf,
-        /// When it expired.
+        /// When the certificate expired.
         at: u64,
     },
     /// The certificate from the cluster's CA has expired.
@@ -74,7 +74,7 @@ pub enum TlsError {
     Ended {
         /// The certificate.
         cert: PathBuf,
-        /// When it expired.
+        /// When the certificate expired.
         at: u64,
     },
     /// The text is not a join token.
@@ -86,9 +86,9 @@ pub enum TlsError {
     /// The cluster issues no certificate to this host.
     #[error("{url} rejects the certificate request of this host: {why}")]
     JoinRefused {
-        /// The join port.
+        /// The URL of the join port.
         url: String,
-        /// Why.
+        /// The reason for the rejection.
         why: String,
     },
     /// Our certificate is not valid yet.
@@ -100,10 +100,10 @@ pub enum TlsError {
     NotYet {
         /// The certificate.
         cert: PathBuf,
-        /// When it becomes valid.
+        /// When the certificate becomes valid.
         at: u64,
     },
-    /// Another CA issued our certificate.
+    /// An untrusted CA issued our certificate.
     #[error(
         "the certificate {} was not issued by a CA in {}; pass a certificate and a CA file that \
          belong together",
@@ -113,7 +113,7 @@ pub enum TlsError {
     NotIssued {
         /// The certificate.
         cert: PathBuf,
-        /// The authorities.
+        /// The file with the trusted CAs.
         authority: PathBuf,
     },
     /// Our certificate lacks a name that this host advertises.
@@ -137,7 +137,7 @@ pub enum TlsError {
          --trusted-ca-file"
     )]
     NoCertificate,
-    /// Another CA issued the seed's certificate.
+    /// An untrusted CA issued the seed's certificate.
     #[error(
         "{url} uses a different CA than {trusted}; the seed may belong to another cluster, so \
          check `--seeds`"
@@ -201,7 +201,7 @@ pub enum TlsError {
     SeedRefusesOurs {
         /// The seed.
         url: String,
-        /// The reason that it reported.
+        /// The TLS alert that the seed sent.
         alert: String,
     },
     /// The seed rejects the user or the password.

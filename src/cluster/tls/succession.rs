@@ -1,6 +1,6 @@
 //! The stages in which a new certificate authority (CA) replaces the old one while the cluster
-//! runs. First all hosts trust both, then the new CA issues all certificates, and then the old one
-//! is forgotten.
+//! runs. First all hosts trust both, then the new CA issues all certificates, and then the hosts
+//! stop trusting the old CA.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// The name in the certificate with which the old CA signs the key of the new one. No host can
-/// request this name.
+/// The old CA vouches for the new CA by issuing a certificate with this name for the new CA's key.
+/// No host can request this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
-/// The key of the record.
+/// The store key of the [`AuthorityRecord`].
 pub fn key() -> String {
     format!("{PREFIX}authority")
 }
 
-/// The stage of a change of the CA.
+/// The stage of a CA replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
@@ -52,7 +52,7 @@ pub struct AuthorityRecord {
 pub struct Trust {
     /// The SHA-256 of each trusted CA.
     pub trusted: Vec<String>,
-    /// The SHA-256 of the CA that issued its certificate.
+    /// The SHA-256 of the CA that issued the host's certificate.
     pub issuer: String,
 }
 
@@ -68,20 +68,20 @@ pub fn waiting(stage: Stage, new: &str, hosts: &BTreeMap<String, Option<Trust>>)
     open.map(|(host, _)| host.clone()).collect()
 }
 
-/// The progress of a change of the CA.
+/// The progress of a CA replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The stage; `None` if there never was a change.
+    /// The stage; `None` if the CA was never replaced.
     pub stage: Option<Stage>,
     /// The hosts that the change waits for.
     pub waiting: Vec<String>,
 }
 
-/// A request about a change of the CA.
+/// A request about a CA replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
-    /// Only show the change.
+    /// Only show the progress.
     Show,
     /// Start a change, or continue the current one.
     Begin,

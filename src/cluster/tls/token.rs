@@ -1,5 +1,6 @@
-//! Join tokens: their text, and whether a token can still be exchanged for a certificate. A forger
-//! does not learn which half of a token was right.
+//! Join tokens: their text, and whether a token can still be exchanged for a certificate. An
+//! unknown ID and a wrong secret cause the same error, so a forger cannot tell which part was
+//! wrong.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -17,9 +18,9 @@ const LENGTHS: [usize; 3] = [12, 32, 64];
 /// A join token: its ID, the secret, and the CA to trust.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The ID of its record.
+    /// The ID of the token's record.
     pub id: String,
-    /// The secret, which only its holder knows.
+    /// The secret, which only the token's holder knows.
     pub secret: Secret,
     /// The SHA-256 of the CA's certificate.
     pub authority: String,
@@ -53,7 +54,7 @@ impl Token {
     }
 
     /// Returns the record of a deployer token. Its secret is hashed differently, so that a voter
-    /// without support for deployer tokens cannot accept it from a host.
+    /// without support for deployer tokens cannot mistake it for a host's join token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
@@ -70,13 +71,13 @@ impl Token {
 /// A newly created token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
-    /// Its text, for the joining host.
+    /// The token's text, for the joining host.
     pub token: Secret,
-    /// When it expires, in seconds since 1970.
+    /// When the token expires, in seconds since 1970.
     pub until: u64,
 }
 
-/// The SHA-256 of something, as hex digits.
+/// The SHA-256 of `bytes`, as hex digits.
 pub fn digest(bytes: &[u8]) -> String {
     hex(Sha256::digest(bytes).as_slice())
 }
@@ -104,18 +105,18 @@ pub struct TokenRecord {
     pub v: u32,
     /// The SHA-256 of the secret.
     pub hash: String,
-    /// When it expires, in seconds since 1970.
+    /// When the token expires, in seconds since 1970.
     pub until: u64,
-    /// How many hosts may use it.
+    /// How many hosts may use the token.
     pub limit: u16,
-    /// The host that created it, for people.
+    /// The host that created the token, for display only.
     pub by: String,
-    /// The hosts that have used it.
+    /// The hosts that have used the token.
     pub uses: Vec<Use>,
     /// Names and addresses that the new hosts may share with others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
-    /// Whether it is for deployers, and not for hosts.
+    /// Whether the token is for deployers, and not for hosts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deployer: bool,
 }
@@ -143,7 +144,7 @@ pub enum JoinRefusal {
         date_to_minute(*at)
     )]
     Expired {
-        /// When it expired.
+        /// When the token expired.
         at: u64,
     },
     /// The token was used too many times.
@@ -152,9 +153,9 @@ pub enum JoinRefusal {
         date_to_minute(*at)
     )]
     Used {
-        /// The last host that used it.
+        /// The last host that used the token.
         by: String,
-        /// When that host used it.
+        /// When the token was last used.
         at: u64,
     },
     /// Another running agent has this name.
@@ -171,7 +172,7 @@ pub enum JoinRefusal {
         /// The name.
         name: String,
     },
-    /// The token is for hosts, and a deployer sent it, or the reverse.
+    /// A deployer sent a token for hosts, or a host sent a token for deployers.
     #[error(
         "this token is {}; create another with `quorate cluster token{}`",
         if *deployer { "for `quorate deploy`, not for a host" } else { "for a host" },
@@ -200,9 +201,9 @@ pub enum JoinRefusal {
     OfOther {
         /// The name or address.
         name: String,
-        /// The host that it belongs to.
+        /// The host that owns the name.
         owner: String,
-        /// The host that requested it.
+        /// The host that requested the name.
         host: String,
     },
     /// Another host has a certificate for the same key.
@@ -218,7 +219,10 @@ pub enum JoinRefusal {
         host: String,
     },
     /// The certificate was revoked.
-    #[error("the certificate of {host} was revoked; start it with a new state directory and token")]
+    #[error(
+        "the certificate of {host} was revoked; start its agent with a new state directory and \
+        a new token"
+    )]
     Revoked {
         /// The host.
         host: String,
@@ -231,9 +235,10 @@ pub enum JoinRefusal {
 /// The result of a token check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judged {
-    /// Issue a certificate after this record has replaced the old one.
+    /// Issue a certificate after storing this updated token record.
     Admit(TokenRecord),
-    /// Issue a certificate again: the same host with the same key did not get its answer.
+    /// Issue a certificate again: this host has already used the token with the same key, and the
+    /// response may have been lost.
     Again,
     /// Reject the request.
     Refuse(JoinRefusal),

@@ -12,16 +12,16 @@ const VERSION: u32 = 1;
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// Its id.
+    /// The member's ID.
     #[serde(with = "hex")]
     pub id: u64,
-    /// The host that it runs on.
+    /// The host that the member runs on.
     pub host: String,
-    /// It is a voter.
+    /// The member is a voter.
     pub votes: bool,
-    /// Its client URLs.
+    /// The member's client URLs.
     pub client: Vec<String>,
-    /// Its peer URLs.
+    /// The member's peer URLs.
     pub peer: Vec<String>,
 }
 
@@ -45,7 +45,7 @@ pub fn of(view: &ClusterView) -> Vec<KnownMember> {
     view.members.iter().filter_map(member).collect()
 }
 
-/// The file's text.
+/// Serializes the members for `members.json`.
 pub fn render(members: &[KnownMember]) -> Vec<u8> {
     let record = Record { v: VERSION, members: members.to_vec() };
     serde_json::to_vec_pretty(&record).unwrap_or_default()

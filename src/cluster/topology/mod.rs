@@ -1,6 +1,6 @@
 //! The cluster at one moment: its records, its members, and the status that each member reports.
-//! The controller decides on this view, and the status shows it. [`super::leader::clocks`] adds how
-//! long each state has lasted.
+//! The controller bases its decisions on this view, and the status shows it.
+//! [`super::leader::clocks`] adds how long each state has lasted.
 
 pub mod last_members;
 pub mod records;
@@ -31,17 +31,17 @@ pub struct MemberStatus {
     pub leader: u64,
     /// The raft term.
     pub term: u64,
-    /// The end of its raft log.
+    /// The index of the member's last raft log entry.
     pub index: u64,
-    /// The last log entry that its data contain.
+    /// The index of the last log entry that the member has applied.
     pub applied: u64,
-    /// It has no vote.
+    /// The member is a learner.
     pub learner: bool,
-    /// The version of its etcd.
+    /// The version of the member's etcd.
     pub version: Option<Version>,
-    /// The size of its data on disk.
+    /// The size of the member's data on disk.
     pub db_bytes: u64,
-    /// The part of this size that is in use.
+    /// How many of `db_bytes` are in use.
     pub db_used_bytes: u64,
     /// Some member has no space left, so the store accepts no writes.
     pub full: bool,
@@ -50,17 +50,17 @@ pub struct MemberStatus {
 /// A member of etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
+    /// The member's ID.
     pub id: u64,
-    /// Its name; empty until the member has started once.
+    /// The member's name; empty until the member has started once.
     pub name: String,
-    /// Its peer URLs.
+    /// The member's peer URLs.
     pub peer: Vec<String>,
-    /// Its client URLs; empty until it has started once.
+    /// The member's client URLs; empty until it has started once.
     pub client: Vec<String>,
-    /// It has no vote.
+    /// The member is a learner.
     pub learner: bool,
-    /// Its status; `None` if the member did not answer, or was not asked.
+    /// The member's status; `None` if the member did not answer, or was not asked.
     pub status: Option<MemberStatus>,
 }
 
@@ -105,7 +105,8 @@ impl Topology {
         self.records.hosts.get(host).map(|one| &one.record)
     }
 
-    /// The member answers with the right ids, has our leader and term, and is close to our log.
+    /// Whether the member is healthy: it reports the expected IDs, agrees with this host on leader
+    /// and term, and does not lag far behind.
     pub fn is_fit(&self, member: &Member) -> bool {
         member.status.as_ref().is_some_and(|p| {
             p.cluster == self.own.cluster
@@ -116,8 +117,8 @@ impl Topology {
         })
     }
 
-    /// The client URLs of the voters, if they differ from the stored ones. The list is never empty,
-    /// or no client would find the cluster again.
+    /// The client URLs of the voters, if they differ from the stored ones. An empty list is never
+    /// returned, since clients could then no longer find the cluster.
     pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
         let serves = |m: &&Member| !m.learner && !m.client.is_empty();
         let endpoint = |m: &Member| Endpoint {
@@ -149,7 +150,8 @@ impl Topology {
         .collect()
     }
 
-    /// The keys of all members are recorded, so each has a member certificate.
+    /// Whether the public keys of all members are recorded, which means that each member has a
+    /// member certificate.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }
@@ -178,7 +180,8 @@ impl Topology {
     }
 }
 
-/// The record of a member on this host, if its agent has a key.
+/// Builds the public key record for the member on `host`. Returns `None` if the agent reports no
+/// key.
 pub fn key_of(host: &str, agent: &HostRecord) -> Option<MemberRecord> {
     let record = MemberRecord { v: keys::VERSION, host: host.into(), key: agent.key.clone() };
     (!agent.key.is_empty()).then_some(record)

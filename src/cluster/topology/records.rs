@@ -18,21 +18,21 @@ use crate::store::{Entry, LeaseId};
 /// A record as the store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned<T> {
-    /// Its value.
+    /// The record's value.
     pub record: T,
-    /// The revision that wrote it.
+    /// The revision that wrote the record.
     pub revision: i64,
-    /// The lease that it is bound to.
+    /// The lease that the record is bound to.
     pub lease: Option<LeaseId>,
 }
 
 /// One kind of record, by host.
 pub type ByHost<T> = BTreeMap<String, Versioned<T>>;
 
-/// The records below some prefixes. The fields for all other prefixes are empty.
+/// The records that were read from the store. A field is empty if its key prefix was not requested.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
-    /// The revision of the store at which they were read.
+    /// The revision of the store at which the records were read.
     pub revision: i64,
     /// The cluster's own record.
     pub cluster: Option<ClusterRecord>,
@@ -49,11 +49,11 @@ pub struct Records {
     pub endpoints: Option<Versioned<EndpointsRecord>>,
     /// Whether etcd requires authentication.
     pub auth: Option<AuthRecord>,
-    /// Agents that run.
+    /// The running agents.
     pub hosts: ByHost<HostRecord>,
     /// Hosts that offer to run etcd.
     pub volunteers: ByHost<VolunteerRecord>,
-    /// Members that are to leave.
+    /// Requests for members to leave.
     pub leaves: ByHost<LeaveRecord>,
     /// Nominations of hosts as members.
     pub nominations: ByHost<NominateRecord>,

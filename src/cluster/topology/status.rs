@@ -18,28 +18,28 @@ use crate::ident::counted;
 pub enum Role {
     /// The agent runs standalone. Its store is in its own process.
     Standalone,
-    /// It uses the cluster but never runs etcd (`--no-server`).
+    /// The host uses the cluster but never runs etcd (`--no-server`).
     Client,
-    /// It can run etcd but is not a member: a spare.
+    /// The host can run etcd but is not a member: a spare.
     Volunteer,
-    /// Its etcd is starting.
+    /// The host's etcd is starting.
     Starting,
-    /// Its etcd is a learner.
+    /// The host's etcd is a learner.
     Learner,
-    /// Its etcd is a voter.
+    /// The host's etcd is a voter.
     Voter,
-    /// Its etcd is a voter, but knows no leader.
+    /// The host's etcd is a voter, but knows no leader.
     Waiting,
-    /// It is leaving the cluster.
+    /// The host is leaving the cluster.
     Leaving,
-    /// It was removed from the cluster.
+    /// The host was removed from the cluster.
     Removed,
-    /// A person has to solve a problem; `reason` describes it.
+    /// A person has to solve the problem that `reason` describes.
     Blocked,
 }
 
 impl Role {
-    /// The text in the status.
+    /// The name of the role, as the status shows it.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Standalone => "standalone",
@@ -59,22 +59,22 @@ impl Role {
 /// One etcd member as the status shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// The host that it runs on; empty when no record names it.
+    /// The member's host name; empty if unknown.
     pub host: String,
     /// The member id, 16 lower-case hex digits.
     pub id: String,
     /// `voter` or `learner`.
     pub role: Role,
-    /// It answers with the right cluster ID and member ID, and knows a leader.
+    /// The member answers with the right cluster ID and member ID, and knows a leader.
     pub up: bool,
-    /// It answers with the right cluster ID and member ID, with or without a leader.
+    /// The member answers with the right cluster ID and member ID, with or without a leader.
     #[serde(default)]
     pub answers: bool,
     /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
     /// for display.
     #[serde(default)]
     pub since: u64,
-    /// It is the leader.
+    /// The member is the leader.
     pub leader: bool,
     /// The advertised client URLs.
     pub client: Vec<String>,
@@ -83,7 +83,7 @@ pub struct MemberView {
 }
 
 impl MemberView {
-    /// A member that has not been asked yet.
+    /// Creates the view of a member that has not been probed yet.
     pub fn silent(member: &Member) -> MemberView {
         MemberView {
             host: host_of(&member.name).into(),
@@ -205,8 +205,8 @@ impl ClusterView {
         }
         Some(format!(
             "waiting for quorum: {state}, {} more needed (missing {missing}); the last known \
-             configuration stays applied; if they will not return, run `quorate cluster recover \
-             --lost-quorum`",
+             configuration stays applied; if the missing voters will not return, run `quorate \
+             cluster recover --lost-quorum`",
             needed - present
         ))
     }
@@ -232,7 +232,7 @@ fn leader(members: &[Member]) -> Option<u64> {
 pub struct ClusterStatus {
     /// The role of this host.
     pub role: Role,
-    /// Why the host does not have the role that it should have, in one sentence.
+    /// Why the host is waiting, blocked or otherwise not in its normal role, in one sentence.
     pub reason: Option<String>,
     /// The instance ID of this agent's state directory.
     pub instance: String,
@@ -279,8 +279,8 @@ mod tests {
             lost.as_deref(),
             Some(
                 "waiting for quorum: 1 of 3 voters up, 1 more needed (missing h2 since 10:32 UTC, \
-                 h3 since 10:33 UTC); the last known configuration stays applied; if they will \
-                 not return, run `quorate cluster recover --lost-quorum`"
+                 h3 since 10:33 UTC); the last known configuration stays applied; if the missing \
+                 voters will not return, run `quorate cluster recover --lost-quorum`"
             )
         );
         let election = view(&[true, true, false], false).missing();

@@ -1,5 +1,5 @@
-//! Measures how long members and records have been in their present state, and derives from these
-//! times which members are dead, overdue or ready.
+//! Measures how long members and records have been in their present state, and uses these times to
+//! decide which members are dead, overdue or ready.
 //!
 //! The times come from the monotonic clock of this host. Clocks of other hosts are never compared,
 //! so a new controller starts to measure from zero.
@@ -15,27 +15,28 @@ use crate::cluster::records::keys::VolunteerRecord;
 use crate::cluster::topology::records::{Records, Versioned};
 use crate::cluster::topology::{Member, Topology};
 
-/// How many times longer to wait for an unreachable voter while its agent runs. The agent restarts
-/// its own etcd first.
+/// The factor by which `dead_after` is multiplied if the agent of an unreachable voter still runs.
+/// This gives the agent time to restart its etcd.
 const WITH_AGENT: u32 = 10;
-/// How many answers in a row a voter must miss before it can count as dead.
+/// How many probes in a row a voter must fail before it can count as dead.
 const MISSES: u32 = 3;
 /// How long a learner may take to answer before it counts as failed.
 const READY: Duration = Duration::from_secs(30);
-/// How long a learner that answers may go without any progress of its log.
+/// A reachable learner that is not ready counts as stuck if its log does not advance for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
 /// How long a learner must be ready before it gets a vote, if not all voters are healthy. A
 /// controller that has just started skips this wait, which would otherwise delay each failover.
 const STABLE: Duration = Duration::from_secs(10);
-/// How long to keep a voter that no agent added: the person who added it may still start it.
+/// How long to wait before removing a manually added voter, so that the operator has time to start
+/// it.
 const STRANGER: Duration = Duration::from_secs(60);
 
 /// This host's settings for membership decisions.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// How long to wait for an unreachable voter.
+    /// How long a voter may be unreachable before it counts as dead.
     pub dead_after: Duration,
-    /// The desired size to use while the store contains none.
+    /// The desired size to use while no size is set in the store.
     pub ideal: u16,
     /// etcd itself checks membership changes too.
     pub strict: bool,
@@ -46,7 +47,7 @@ pub struct Settings {
 pub struct Clocks {
     settings: Settings,
     began: Option<Duration>,
-    /// How many answers each voter has missed in a row, and since when.
+    /// How many probes each voter has failed in a row, and since when.
     misses: HashMap<u64, (u32, Duration)>,
     /// Since when each learner has been ready.
     ready: HashMap<u64, Duration>,
@@ -74,7 +75,7 @@ impl Clocks {
         }
     }
 
-    /// How long the record of this revision has been known.
+    /// The time since the controller first saw the record with this revision.
     pub fn age(&mut self, revision: i64, now: Duration) -> Duration {
         now.saturating_sub(*self.records.entry(revision).or_insert(now))
     }
@@ -107,7 +108,7 @@ impl Clocks {
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
         for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
-            // This excludes offers of agents that no longer run, and of earlier instances.
+            // Ignore an offer if its agent has stopped, or now has another instance ID.
             if agent.is_some_and(|agent| agent.instance == offer.record.instance) {
                 observation.spares.push(self.spare(seen, host, offer, now));
             }
@@ -117,8 +118,8 @@ impl Clocks {
 
     fn voter(&mut self, seen: &Topology, member: &Member, now: Duration) -> Voter {
         let host = seen.host_of(member.id);
-        // One missed answer is enough to mark a voter as down. The voter counts as dead only after
-        // several missed answers.
+        // One failed probe is enough to mark a voter as down. The voter counts as dead only after
+        // several failed probes.
         let up = seen.is_fit(member);
         let entry = self.misses.entry(member.id).or_insert((0, now));
         *entry = if up { (0, now) } else { (entry.0.saturating_add(1), entry.1) };
@@ -283,8 +284,8 @@ fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     Some(UnusableReason::Address { host: seen.host_of(member.id) })
 }
 
-/// Returns a reason if the spare's etcd cannot join the voters. A spare with an unknown version may
-/// try to join.
+/// Returns a reason if the spare's etcd version is incompatible with the members' versions. A spare
+/// with an unknown version may try to join.
 fn version(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let has = Version::parse(&offer.etcd)?;
     let oldest = seen.members.iter().filter_map(|m| m.status.as_ref()?.version).min()?;

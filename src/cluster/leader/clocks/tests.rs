@@ -1,4 +1,4 @@
-//! Tests of the clocks: observations at certain seconds, and their results.
+//! Tests when the controller counts members as dead, overdue or ready, using simulated time.
 
 use super::*;
 use crate::cluster::records::keys::{
@@ -56,7 +56,7 @@ pub(in crate::cluster) fn answer(id: u64) -> MemberStatus {
     }
 }
 
-/// An agent that runs on this host.
+/// The record of a running agent on `host`.
 pub(in crate::cluster) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
     let record = HostRecord {
         v: VERSION,
@@ -261,7 +261,7 @@ fn learner_without_order_or_agent_is_removed_at_once() {
 fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     let stable = |seen: &Topology, from: u64, until: u64| {
         let mut clocks = clocks();
-        // The controller is not new.
+        // Start the controller early, since a new controller skips the wait.
         clocks.observe(&look(), seconds(0));
         (from..until).find(|n| clocks.observe(seen, seconds(*n)).learners[0].stable)
     };

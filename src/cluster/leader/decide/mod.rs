@@ -1,4 +1,4 @@
-//! Decides the next change of membership. Changes happen one at a time, and each must leave a
+//! Decides the next change of membership. Changes happen one at a time, and each must preserve the
 //! quorum. A host becomes a learner before it becomes a voter. [`super::clocks`] provides the
 //! input.
 
@@ -19,26 +19,26 @@ pub use reasons::summed_up;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Voter {
-    /// Its id.
+    /// The voter's ID.
     #[serde(with = "hex")]
     pub id: u64,
-    /// Its host; empty when no record names it.
+    /// The member's host name; empty if unknown.
     pub host: String,
-    /// The zone of its host, if it has one. Hosts in one zone can fail together.
+    /// The zone of the member's host, if any. Hosts in one zone can fail together.
     pub zone: Option<String>,
-    /// It answers with the right ids, a leader and the current term.
+    /// The voter reports the expected cluster ID and member ID, the leader and the current term.
     pub up: bool,
-    /// It has been unreachable for longer than `dead-after`, and its agent has lost its name claim.
-    /// A dead voter is never `up`.
+    /// The voter has been unreachable for longer than `dead-after`, or ten times as long if its
+    /// agent still runs. A dead voter is never `up`.
     pub dead: bool,
-    /// It has asked to leave.
+    /// The voter has asked to leave.
     pub leaving: bool,
-    /// A person added the voter: for a minute, it has had neither a nomination nor a name that an
-    /// agent gave it.
+    /// The voter was added manually. The controller assumes so after the voter has had neither a
+    /// nomination nor an agent-generated name for a minute.
     pub stranger: bool,
-    /// Orders the voters by when they joined; 0 for the first one.
+    /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,
-    /// Its last raft log index, used to choose the next leader.
+    /// The voter's last raft log index, used to choose the next leader.
     pub index: u64,
 }
 
@@ -46,34 +46,35 @@ pub struct Voter {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Learner {
-    /// Its id.
+    /// The learner's ID.
     #[serde(with = "hex")]
     pub id: u64,
-    /// Its host; empty when no record names it.
+    /// The member's host name; empty if unknown.
     pub host: String,
-    /// The zone of its host, if it has one. Hosts in one zone can fail together.
+    /// The zone of the member's host, if any. Hosts in one zone can fail together.
     pub zone: Option<String>,
-    /// It answers with the right ids, and its log is close to the leader's.
+    /// The learner reports the expected cluster ID and member ID, and its log is close to the
+    /// leader's.
     pub ready: bool,
-    /// It has been ready for long enough to get a vote: for 10 s, unless all voters are healthy or
-    /// the controller has just started.
+    /// The learner has been ready for long enough to get a vote. The wait is 10 s, and is skipped
+    /// if all voters are healthy or the controller has just started.
     pub stable: bool,
-    /// Why it cannot become a voter, if it cannot.
+    /// Why the learner cannot become a voter; `None` if it can.
     pub lost: Option<RemovalReason>,
 }
 
 /// Why a learner is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RemovalReason {
-    /// A person added it.
+    /// The learner was added manually.
     Foreign,
-    /// Its agent no longer runs.
+    /// The learner's agent no longer runs.
     Gone,
-    /// It has asked to leave.
+    /// The learner has asked to leave.
     Leaving,
-    /// It did not answer in time.
+    /// The learner did not answer in time.
     Silent,
-    /// It answers, but its log does not grow.
+    /// The learner answers, but its log does not grow.
     Stuck,
 }
 
@@ -89,58 +90,59 @@ impl RemovalReason {
         }
     }
 
-    /// After these failures, the host has to wait before its next attempt, since it would fail
-    /// again.
+    /// The reasons that count as a failed join. The host must then wait, since an immediate retry
+    /// would probably fail too.
     pub const FAILURES: [RemovalReason; 2] = [RemovalReason::Silent, RemovalReason::Stuck];
 }
 
-/// A host that could serve and is not a member.
+/// A host that can run etcd but is not a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SpareHost {
-    /// Its name.
+    /// The host's name.
     pub host: String,
     /// The zone of the host, if it has one. Hosts in one zone can fail together.
     pub zone: Option<String>,
-    /// How many times in a row it failed to join.
+    /// How many times in a row the host failed to join.
     pub fails: u32,
-    /// When it first offered to serve, in seconds since 1970. The oldest offer is accepted first.
+    /// When the host first offered to run etcd, in seconds since 1970. The oldest offer is accepted
+    /// first.
     pub since: u64,
-    /// Why it cannot become a member, if it cannot.
+    /// Why the host cannot become a member; `None` if it can.
     pub barred: Option<UnusableReason>,
 }
 
 /// Why a spare cannot become a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnusableReason {
-    /// It failed to join, and has to wait before its next attempt.
+    /// The spare failed to join, and has to wait before its next attempt.
     Quarantined {
-        /// How many times it failed.
+        /// How many times the spare failed.
         fails: u32,
         /// The reason of the last failure.
         why: String,
     },
-    /// It has asked to wait before it joins.
+    /// The spare has asked to wait before it joins.
     Resting,
-    /// It is leaving.
+    /// The spare is leaving.
     Leaving,
-    /// Its etcd cannot join the cluster.
+    /// The spare's etcd cannot join the cluster.
     Version {
-        /// The version of its etcd.
+        /// The version of the spare's etcd.
         has: Version,
         /// The oldest version among the members.
         oldest: Version,
     },
-    /// An operator has excluded it.
+    /// An operator has excluded the spare.
     Excluded(Excluded),
-    /// A member uses one of its peer URLs.
+    /// A member already uses one of the spare's peer URLs.
     Address {
-        /// The member's host.
+        /// The host of this member.
         host: String,
     },
 }
 
-/// All facts for a decision.
+/// The cluster state on which a membership decision is based.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecisionInput {
@@ -170,24 +172,24 @@ pub struct DecisionInput {
 pub enum Action {
     /// Add a spare as a learner.
     AddLearner {
-        /// Its host.
+        /// The host of this member.
         host: String,
     },
     /// Make a learner a voter.
     Promote {
-        /// Its id.
+        /// The member's ID.
         id: u64,
     },
     /// Remove a member.
     Remove {
-        /// Its id.
+        /// The member's ID.
         id: u64,
         /// The reason, as text for people.
         why: &'static str,
     },
     /// Move the leadership to another voter.
     MoveLeader {
-        /// Its id.
+        /// The member's ID.
         to: u64,
     },
 }
@@ -238,7 +240,7 @@ impl DecisionInput {
     }
 
     /// The number of voters to aim for: the largest odd number that exceeds neither the desired
-    /// size nor the number of available hosts. Even numbers count only if they are allowed.
+    /// size nor the number of available hosts. With `allow_even`, the number may also be even.
     pub fn target(&self) -> usize {
         let most = self.candidates().min(usize::from(self.desired));
         let odd = most % 2 == 1 || most == 0 || self.allow_even;
@@ -255,7 +257,7 @@ impl DecisionInput {
         usize::from(self.floor.max(1))
     }
 
-    /// Whether enough voters remain without this one, and those that answer have a quorum.
+    /// Whether removing `voter` leaves the minimum number of voters and a reachable quorum.
     pub fn can_remove(&self, voter: &Voter) -> bool {
         self.voters.len() > self.least() && self.votes().without(voter.up).has_quorum()
     }
@@ -300,7 +302,8 @@ impl DecisionInput {
             }
     }
 
-    /// How many remaining members are in this zone. The result is 0 for a host without a zone.
+    /// How many members are in this zone, not counting dead or leaving voters. The result is 0 for
+    /// a host without a zone.
     fn in_zone(&self, zone: Option<&String>) -> usize {
         let Some(zone) = zone else { return 0 };
         let voters = self.voters.iter().filter(|v| !v.dead && !v.leaving).map(|v| &v.zone);

@@ -1,4 +1,4 @@
-//! Explains in one sentence for each host why it has to wait.
+//! Explains why each host has to wait, in one sentence per host.
 
 use std::collections::HashMap;
 
@@ -31,7 +31,7 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     held
 }
 
-/// How many hosts a line names. Further hosts appear only as a count.
+/// The maximum number of host names in one line. Further hosts appear only as a count.
 const NAMED: usize = 3;
 
 /// Returns one line for each reason, in the order in which the reasons first occur. In a large
@@ -114,7 +114,7 @@ fn of_barred(barred: &UnusableReason) -> String {
         UnusableReason::Resting => "pauses before it joins".into(),
         UnusableReason::Leaving => "is leaving the cluster".into(),
         UnusableReason::Version { has, oldest } => {
-            format!("its etcd {has} cannot join a cluster with etcd {oldest}")
+            format!("has etcd {has}, which cannot join a cluster with etcd {oldest}")
         }
         UnusableReason::Address { host } => {
             format!("has the same peer URL as the member on {host}")
@@ -127,7 +127,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
         return format!("will be removed: {}", lost.why());
     }
     if !learner.ready {
-        return "its etcd is not ready yet".into();
+        return "waits for its etcd to become ready".into();
     }
     if let Some(reason) = nothing_goes(seen) {
         return reason;
@@ -139,7 +139,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
         return "cannot vote yet: too few voters would answer".into();
     }
     if learner.stable {
-        "waits for its turn to vote".into()
+        "waits for its turn to become a voter".into()
     } else {
         "must stay ready for 10 s before it gets a vote, since the cluster is not healthy".into()
     }
@@ -172,7 +172,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
         return format!("is dead: {reason}");
     }
     if let Some(learner) = seen.learners.iter().find(|l| l.lost.is_none()) {
-        return format!("is dead; {} replaces it when it is ready", learner.host);
+        return format!("is dead; {} is joining to replace it", learner.host);
     }
     match (seen.usable().next(), cannot_go(seen, voter)) {
         (Some(_), _) => "is dead, and will be replaced".into(),

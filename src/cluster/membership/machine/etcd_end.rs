@@ -12,10 +12,10 @@ use crate::cluster::topology::status::Role;
 
 /// How long a member may be without a leader before the status reports the missing leader.
 const LEADERLESS: Duration = Duration::from_secs(3);
-/// After etcd has run this long, the pauses before a restart are short again.
+/// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// The reason in the name of an archive from a failed attempt to create a cluster.
+/// The reason in the archive's name after a failed attempt to create a cluster.
 const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.
@@ -42,8 +42,8 @@ impl Membership {
                 if now.saturating_sub(judged) > LEADERLESS =>
             {
                 self.stage = Stage::Starting { since, judged: now };
-                // A member that starts without a quorum answers no clients. So its missing answer
-                // counts only if the other members have no quorum either.
+                // A member that starts without a quorum answers no clients. So if etcd does not
+                // answer, report a missing quorum only if the other members have no quorum either.
                 let alone = self.phase == Phase::Member && !quorum;
                 if health.is_none() && !alone {
                     return Vec::new();
@@ -71,11 +71,12 @@ impl Membership {
         }
     }
 
-    /// Stops an etcd that was not accepted.
+    /// Kills a starting etcd that has the wrong IDs or found no leader in time, or whose join was
+    /// cancelled.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
-            // No host can have joined, since the records that hosts need to join are written only
-            // after this phase.
+            // It is safe to create the cluster again. No host can have joined, since the cluster's
+            // records are not written yet.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
             // Only a host that is not a member yet may start over. Another etcd on our port is no
@@ -150,8 +151,8 @@ impl Membership {
             AfterExit::Rejoin(REMOVED) => {
                 (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
             }
-            // Ask for the removal of this member, so that other hosts need not wait for its time
-            // limit.
+            // Ask for the removal of this member, so that other hosts can join without waiting for
+            // this join to time out.
             AfterExit::Rejoin(FAILED) => {
                 (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
             }

@@ -12,11 +12,10 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 
 /// How long a new member may take until it has a leader. Without this limit, a peer that hangs
-/// could block it for ever.
+/// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
-/// How long the first member may take to become the leader, for which it needs no other host. If
-/// etcd was killed before its first entries were written, its log has no voters, and it would wait
-/// for ever.
+/// How long the first member may take to become the leader. The limit matters if etcd was killed
+/// before it wrote its first entries: its log then lists no voters, so no election can succeed.
 const FOUND: Duration = Duration::from_secs(15);
 /// How long a correction of our URLs in the list of members may delay the start.
 const READDRESS: Duration = Duration::from_secs(2);
@@ -25,9 +24,9 @@ pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. A person may solve the problem meanwhile.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The first pause if a person has to solve a problem, and how many times it doubles. Meanwhile a
-/// full disk may have space again, or the other members may have a quorum and not need these data.
-/// The pauses get so long that another host can replace a member that keeps failing.
+/// The initial restart delay after a failure that needs an operator, and how many times the delay
+/// doubles. Retrying is useful because disk space may be freed, or the other members may regain a
+/// quorum. The delay grows long enough for another host to replace a member that keeps failing.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host asks to wait after it failed to join: the first and the longest pause.
 const REST: (u64, u64) = (5, 300);
@@ -60,10 +59,10 @@ pub(super) enum Stage {
         until: Duration,
     },
     Spawning,
-    /// etcd runs and has not been accepted yet.
+    /// etcd runs but has not yet reported a leader and the expected IDs.
     Starting {
         since: Duration,
-        /// When the machine last checked for a missing leader.
+        /// When the state machine last checked for a missing leader.
         judged: Duration,
     },
     Accepting {
@@ -78,7 +77,7 @@ pub(super) enum Stage {
     },
     /// etcd was killed. The value is the next step after its exit.
     Ending(Then),
-    /// The machine waits before it starts etcd again.
+    /// The state machine waits before it starts etcd again.
     Pausing {
         until: Duration,
     },
@@ -93,7 +92,7 @@ pub(super) enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Then {
     Again,
-    /// Start again, but wait until the state directory can be written.
+    /// Restart etcd after a longer pause, because a write to the state directory failed.
     Later,
     CreateAgain,
     GiveUp,
@@ -109,17 +108,17 @@ pub struct Membership {
     serves: bool,
     /// The host does not join again after its member was removed.
     no_rejoin: bool,
-    /// The phase, as in the state directory.
+    /// The phase that is stored in the state directory.
     phase: Phase,
     member: Option<u64>,
     /// The running command whose result is still pending.
     in_hand: Option<Command>,
-    /// When to repeat this command after a failed write to the state directory.
+    /// When to repeat the `in_hand` command after a failed write to the state directory.
     retry: Option<Duration>,
-    /// The change that added the last failed member. The machine does not follow its nomination
-    /// again.
+    /// The number of the last nomination that this host acted on. If that join fails, the same
+    /// nomination is not used again.
     failed: Option<i64>,
-    /// How many times in a row the host failed to become a lasting member.
+    /// How many times in a row the host had to abandon its member.
     fails: u32,
     /// How many times in a row etcd exited for the same reason.
     streak: Streak,
@@ -129,8 +128,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Creates the machine. A host that never `serves` is a client. With `no_rejoin`, the host does
-    /// not join again after its member was removed.
+    /// Creates the state machine. If `serves` is false, the host is a client and never runs etcd.
+    /// With `no_rejoin`, the host does not join again after its member was removed.
     pub fn new(serves: bool, no_rejoin: bool) -> Self {
         Membership {
             stage: Stage::Idle,
@@ -176,12 +175,13 @@ impl Membership {
         }
     }
 
-    /// Whether the shell has to report when the name claim of the offer changes.
+    /// Whether the shell has to report changes of this host's name claim. The offer to run etcd
+    /// expires with that claim.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
 
-    /// The command whose result the machine waits for.
+    /// The command whose result the state machine waits for.
     pub fn in_hand(&self) -> Option<Command> {
         self.in_hand
     }
@@ -207,7 +207,7 @@ impl Membership {
             Event::Time if self.until().is_some_and(|until| now >= until) => self.time(now),
             Event::Time => Vec::new(),
         };
-        // The command has its result, or the machine no longer waits for it.
+        // Forget the pending command once it has finished or the stage has changed.
         let outcome = matches!(event, Event::Done | Event::Failed);
         if outcome || std::mem::discriminant(&before) != std::mem::discriminant(&self.stage) {
             (self.in_hand, self.retry) = (None, None);
@@ -328,8 +328,8 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // etcd starts in any case. It connects to the other members itself, so they need not
-            // know its new URLs.
+            // Start etcd even though its URLs were not corrected in time. It opens the connections
+            // to the other members, so they need not know its new URLs yet.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }

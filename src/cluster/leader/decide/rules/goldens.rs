@@ -1,4 +1,4 @@
-//! Tests of the reasons for waiting hosts: every role, and every change that is not made.
+//! Tests the messages that explain why a host waits, for every role and every blocked change.
 
 use super::super::decide;
 use super::super::{
@@ -105,7 +105,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (
             outcome(seen(1), joining),
             "s waits until h9 has joined\n\
-            h9 its etcd is not ready yet",
+            h9 waits for its etcd to become ready",
         ),
         (
             outcome(seen(3), strict),
@@ -127,7 +127,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (outcome(seen(1), with(UnusableReason::Leaving)), "s is leaving the cluster"),
         (
             outcome(seen(1), with(UnusableReason::Version { has: old, oldest: new })),
-            "s its etcd 3.4.23 cannot join a cluster with etcd 3.5.30",
+            "s has etcd 3.4.23, which cannot join a cluster with etcd 3.5.30",
         ),
         (
             outcome(seen(1), with(UnusableReason::Address { host: "h1".into() })),
@@ -150,7 +150,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(2), joins(Learner { ready: false, stable: false, ..learner(9) })),
-            "h9 its etcd is not ready yet",
+            "h9 waits for its etcd to become ready",
         ),
         (
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
@@ -256,7 +256,7 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 dies(s, 2);
                 s.learners = vec![Learner { ready: false, ..learner(9) }];
             }),
-            "h9 its etcd is not ready yet\nh3 is dead; h9 replaces it when it is ready",
+            "h9 waits for its etcd to become ready\nh3 is dead; h9 is joining to replace it",
         ),
         (
             outcome(seen(3), |s| {

@@ -1,4 +1,5 @@
-//! The rules for decisions, in their order. The first rule that selects a change decides.
+//! The rules that select the next membership change. They are tried in order, and the first match
+//! wins.
 
 use std::cmp::Reverse;
 
@@ -20,7 +21,8 @@ fn lost_learner(seen: &DecisionInput) -> Option<Action> {
     seen.learners.iter().find_map(|l| Some(Action::Remove { id: l.id, why: l.lost?.why() }))
 }
 
-/// Also rule 1: remove a voter that a person added. It counts for the quorum, but no agent runs it.
+/// Also rule 1: remove a voter that was added manually. Such a voter counts towards the quorum, but
+/// no agent runs it.
 fn stranger(seen: &DecisionInput) -> Option<Action> {
     let foreign = seen.voters.iter().find(|v| v.stranger && seen.can_remove(v))?;
     take_out(seen, foreign, "it was not added by quorate")
@@ -61,14 +63,14 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
             return Some(Action::Remove { id: voter.id, why: "dead, and a new member is ready" });
         }
         let after = votes.promoted().tolerance();
-        // At the smallest allowed size, the dead voter cannot be removed first. One more voter for
-        // a while does no harm then.
+        // At the smallest allowed size, the dead voter cannot be removed first. So promote the
+        // learner first, if the extra voter does not lower the failure tolerance.
         let at_floor = votes.voters <= seen.least() && after >= tolerance;
         return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
     }
     let spare = seen.usable().next().is_some();
     if seen.learners.is_empty() && spare {
-        // With etcd's own check, no member can be added before the dead voter is removed.
+        // With `--etcd-strict`, no member can be added before the dead voter is removed.
         let first = seen.strict && can_remove;
         let why = "dead, and a spare can replace it";
         return if first { Some(Action::Remove { id: voter.id, why }) } else { add(seen) };
@@ -151,7 +153,7 @@ fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
 /// by the longest wait.
 fn add(seen: &DecisionInput) -> Option<Action> {
     if seen.strict && seen.up() < seen.voters.len() {
-        // etcd's own check would reject the new member.
+        // With `--etcd-strict`, etcd would reject the new member.
         return None;
     }
     seen.usable()

@@ -59,7 +59,7 @@ const KINDS: [Host; 15] = [
     learner(true, true, true),
     learner(false, false, true),
 ];
-/// The index of the first host state that is a learner.
+/// The index of the first learner state in `KINDS`.
 const LEARNERS: usize = 10;
 
 /// The settings of the cluster.
@@ -193,22 +193,23 @@ impl Model {
         }
     }
 
-    /// Lets time pass while there is no decision. Returns whether this has changed anything.
+    /// Makes a waiting learner ready and stable, as if time had passed. Returns whether there was
+    /// such a learner.
     pub(super) fn learner_goes_on(&mut self) -> bool {
         let waiting = |h: &&mut Host| matches!(h, Host::Learner { stable: false, lost: false, .. });
         let found = self.hosts.iter_mut().find(waiting);
         found.map(|host| *host = learner(true, true, false)).is_some()
     }
 
-    /// I8: checks the final state. The size is right, unless a voter that may return prevents that.
-    /// Dead or leaving voters remain only if they cannot be replaced.
+    /// I8: checks the final state. If all voters are healthy, their number must be correct. Dead or
+    /// leaving voters remain only if they cannot be replaced.
     fn check_rest(&self, seen: &DecisionInput) {
         if !seen.has_quorum() {
             return;
         }
         let n = seen.voters.len();
         let helper = seen.usable().next().is_some() || !seen.learners.is_empty();
-        // etcd's own check rejects new members while a voter is down.
+        // With `--etcd-strict`, etcd rejects new members while a voter is down.
         let stuck = seen.strict && seen.up() < n;
         let replaceable = helper && !stuck;
         let bad = |v: &&Voter| v.dead || v.leaving;
@@ -258,7 +259,7 @@ pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
     }
 }
 
-/// I5, I7 and the smallest size: checks that a member may be removed.
+/// Checks that removing a member respects I5, I7 and the minimum cluster size.
 pub(super) fn check_removed(seen: &DecisionInput, id: u64) {
     assert_ne!(id, seen.leader, "I7: the leader is removed while leading: {seen:?}");
     let Some(voter) = seen.voters.iter().find(|v| v.id == id) else { return };
@@ -304,7 +305,7 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // The result of a promotion is known in advance.
+        // The state that `promoted` predicts must lead to the same next learner as the real state.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }
@@ -384,7 +385,7 @@ fn exhaust_alone(sizes: usize, zones: u8, policies: &[Policy]) -> (usize, usize)
     (clusters, actions)
 }
 
-/// Returns every policy that makes a difference among this number of hosts.
+/// Returns every policy that can affect a cluster with this many hosts.
 fn policies(hosts: usize) -> Vec<Policy> {
     let mut all = Vec::new();
     for desired in 0..=hosts as u16 + 1 {
@@ -488,7 +489,7 @@ fn common_clusters_get_the_designed_action() {
     assert_eq!(first(&[going], wants(3)), None);
     assert!(matches!(first(&[going, up(), up()], wants(3)), Some(Action::MoveLeader { .. })));
     // A dead voter is removed once the learner is ready. At the smallest size, the learner first
-    // gets a vote. With etcd's own check, the dead voter is removed before a member is added.
+    // gets a vote. With `--etcd-strict`, the dead voter is removed before a member is added.
     removes(first(&[up(), up(), dead, ready], wants(3)), 3);
     let floor = Policy { floor: 3, ..wants(3) };
     assert_eq!(first(&[up(), up(), dead, ready], floor), Some(Action::Promote { id: 4 }));

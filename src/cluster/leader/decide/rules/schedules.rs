@@ -2,8 +2,8 @@
 //! are added by a person. Changes are opened, get stuck, are cancelled, or turn out to have been
 //! made.
 //!
-//! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history that a failure
-//! names.
+//! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history with seed S,
+//! which a failed test prints.
 
 use super::super::Action;
 use super::model::{
@@ -16,7 +16,7 @@ use crate::cluster::records::keys::ChangeKind;
 /// How many events happen in one history.
 const STEPS: u64 = 40;
 
-/// A small random number generator (splitmix64): the same numbers for a seed everywhere.
+/// A small random number generator (splitmix64). A seed gives the same numbers on every platform.
 struct Dice(u64);
 
 impl Dice {
@@ -95,7 +95,7 @@ fn elect(model: &mut Model, dice: &mut Dice) {
     }
 }
 
-/// One check of the controller: it opens a change, or continues the open one.
+/// Simulates one round of the controller, which opens a change, or continues the open one.
 fn turn(model: &mut Model, dice: &mut Dice) {
     let before = model.observe();
     let Some(action) = model.ticket.clone() else {
@@ -124,7 +124,7 @@ fn turn(model: &mut Model, dice: &mut Dice) {
                 && !before.learners.iter().any(|l| l.id == member)
         }
     };
-    // If a host has changed meanwhile, etcd or the observation rejects the change.
+    // If a host has changed meanwhile, etcd or the controller rejects the change.
     let fits = match &action {
         Action::AddLearner { host } => {
             let strict = model.policy.strict && before.up() < before.voters.len();
@@ -152,8 +152,8 @@ fn turn(model: &mut Model, dice: &mut Dice) {
             let mut after = model.observe();
             after.leader = before.leader;
             check_step(&before, &after, &action);
-            // In one of these cases, the answer gets lost. A later check finds that the change was
-            // made.
+            // If `luck` is 1, etcd's response is lost and the ticket stays open. A later round
+            // finds that the change was made.
             if luck > 1 {
                 model.ticket = None;
             }
