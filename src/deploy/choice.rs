@@ -1,4 +1,4 @@
-//! Decides which deploy a host runs, and what a command may store, roll back and remove.
+//! Decides which deploy a host runs, and which deploys a command may store, roll back and remove.
 //!
 //! One rule decides: a host runs the newest deploy that is meant for it and was not rolled back.
 
@@ -24,24 +24,24 @@ pub struct Deploys {
     unknown: BTreeSet<u64>,
 }
 
-/// What a host does next.
+/// The deploy that a host runs next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// It runs this deploy.
+    /// The host runs this deploy.
     Run(RunningDeploy),
-    /// No deploy is meant for it, so it manages nothing.
+    /// No deploy is meant for the host, so it manages nothing.
     Nothing,
-    /// It keeps the deploy that it runs, because the store does not have it any more. The store
-    /// was emptied or restored.
+    /// The host keeps its current deploy, which is missing from the store. This happens after the
+    /// store was emptied or restored.
     Keep,
 }
 
-/// What a command stores.
+/// The change that `quorate deploy` makes in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Submission {
-    /// Nothing: this deploy has the same content already.
+    /// No change: the deploy with this number already has the same content.
     Nothing(u64),
-    /// The content is stored already. This deploy gets more hosts.
+    /// The content is stored already. The existing deploy is extended to more hosts.
     Extend(u64, Box<DeployRecord>),
     /// A deploy with a new number.
     Store,
@@ -50,9 +50,10 @@ pub enum Submission {
 /// Why a directory is not deployed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refused {
-    /// The newest deploy differs from the number in `--after`.
+    /// The number of the newest deploy differs from `--after`.
     #[error(
-        "{}, not deploy {after}; run `quorate deploy plan` to compare with it",
+        "{}, not deploy {after}; run `quorate deploy plan` to see the changes against the current \
+         state",
         match newest {
             Some((id, by)) => format!("deploy {id} by {} is the newest one", shown(by)),
             None => "no deploy is active".to_owned(),
@@ -61,7 +62,7 @@ pub enum Refused {
     Other {
         /// The newest deploy that was not rolled back, and who stored it.
         newest: Option<(u64, String)>,
-        /// The expected one.
+        /// The deploy number given in `--after`.
         after: u64,
     },
     /// A newer version of quorate has stored a deploy.
@@ -70,13 +71,13 @@ pub enum Refused {
     /// The same content was rolled back.
     #[error(
         "this directory was rolled back as deploy {id} by {}; correct it, or pass --again to \
-         deploy it all the same",
+         deploy it anyway",
         shown(by)
     )]
     RolledBack {
-        /// The deploy.
+        /// The number of the rolled-back deploy.
         id: u64,
-        /// Who rolled it back.
+        /// The user who rolled the deploy back.
         by: String,
     },
 }
@@ -87,13 +88,13 @@ pub enum RollbackRefused {
     /// No deploy is active.
     #[error("there is no deploy to roll back")]
     Nothing,
-    /// This deploy does not exist any more.
-    #[error("there is no deploy {0}; `quorate deploy list` shows all")]
+    /// The target deploy does not exist.
+    #[error("there is no deploy {0}; see `quorate deploy list`")]
     Unknown(u64),
-    /// This deploy was rolled back itself.
-    #[error("deploy {0} was rolled back itself; `quorate deploy list` shows the others")]
+    /// The target deploy has already been rolled back.
+    #[error("deploy {0} was already rolled back; choose another from `quorate deploy list`")]
     RolledBack(u64),
-    /// No deploy came after it.
+    /// The target deploy is already the newest active deploy.
     #[error("deploy {0} is the newest one already")]
     Newest(u64),
 }
@@ -171,8 +172,8 @@ impl Deploys {
             .map(|(id, _)| id)
     }
 
-    /// Decides which deploy a host runs next. With `accepted`, an operator has accepted the store
-    /// as it is.
+    /// Decides which deploy a host runs next. `accepted` means that an operator has told the host
+    /// to follow the store even if the running deploy is missing there.
     pub fn next_for(
         &self,
         host: &HostName,
@@ -192,14 +193,15 @@ impl Deploys {
         })
     }
 
-    /// The number of the next deploy: one more than the highest that the store or a host knows.
+    /// The number of the next deploy: one more than the highest number that the store or a host
+    /// knows.
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
         let known = self.known.keys().chain(&self.unknown).copied().chain(running);
         known.max().unwrap_or_default().saturating_add(1)
     }
 
-    /// What to store for a directory with this digest. `on` has the chosen hosts. `after` is the
-    /// number that the newest deploy must have, or 0 if there must be none.
+    /// Decides how to store a directory with this digest. `on` lists the target hosts. `after` is
+    /// the number that the newest deploy must have, or 0 if no deploy may be active.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -238,8 +240,8 @@ impl Deploys {
         }
     }
 
-    /// The deploys to roll back. With `to`, these are all that came after it. Otherwise it is the
-    /// newest one, so that each host returns to the deploy that it ran before.
+    /// The deploys to roll back. With `to`, returns all active deploys after that number. Otherwise
+    /// returns only the newest active deploy, so that its hosts go back to their previous deploy.
     ///
     /// # Errors
     /// See [`RollbackRefused`].
@@ -277,7 +279,7 @@ impl Deploys {
 }
 
 impl DeployRecord {
-    /// Whether it is meant for this host. Patterns that cannot be read select no host.
+    /// Whether the deploy targets `host`. Invalid patterns select no host.
     pub fn is_for(&self, host: &HostName) -> bool {
         self.on
             .as_ref()

@@ -12,32 +12,32 @@ use thiserror::Error;
 
 use crate::ident::{HostName, counted, shown};
 
-/// The highest number of files in a directory.
+/// The maximum number of files in a deploy.
 pub const FILES_MAX: usize = 10_000;
-/// The highest number of bytes in all files. Each voter keeps recent writes in memory, at least the
-/// last 5,000 (etcd-io/etcd#12548, #17098).
+/// The maximum total size of the files, in bytes. The limit is low because each voter keeps at
+/// least its last 5,000 writes in memory (etcd-io/etcd#12548, #17098).
 pub const BYTES_MAX: usize = 16 << 20;
 /// The longest path of a file in the directory, in bytes.
 pub const PATH_BYTES_MAX: usize = 1_024;
-/// The longest list of files.
+/// The maximum size of the JSON file list, in bytes.
 const INDEX_BYTES_MAX: usize = FILES_MAX * (PATH_BYTES_MAX + 160);
-/// The format version of the list.
+/// The format version of the file list.
 const VERSION: u32 = 1;
-/// How many files a message about a large directory names.
+/// How many of the largest files are listed in the error for an oversized directory.
 const NAMED: usize = 3;
 
 /// A file to deploy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
-    /// Its path in the directory, with slashes.
+    /// The file's path in the directory, with slashes.
     pub path: String,
-    /// Whether its owner may execute it.
+    /// Whether the file's owner may execute it.
     pub executable: bool,
-    /// Its content.
+    /// The file's content.
     pub bytes: Vec<u8>,
 }
 
-/// The files of a directory. Copies share their content.
+/// The files of a directory. Cloning does not copy the file contents.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Directory {
     data: Arc<[u8]>,
@@ -71,18 +71,18 @@ struct Listed {
 /// Why a directory cannot be deployed, or why its stored form cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DirectoryError {
-    /// It contains no files.
+    /// The directory contains no files.
     #[error("the directory contains no files")]
     Empty,
-    /// It contains too many files.
+    /// The directory contains too many files.
     #[error(
         "the directory contains {0} files, and at most {FILES_MAX} can be deployed; deploy a \
-         directory that contains only what hosts need"
+         directory that contains only the files that hosts need"
     )]
     TooMany(usize),
-    /// Its files are too large.
+    /// The directory's files are too large.
     #[error(
-        "the files have {} MiB, and at most {} MiB can be deployed; the largest are {largest}; \
+        "the files total {} MiB, and at most {} MiB can be deployed; the largest are {largest}; \
          let hosts download large files with an `exec`",
         bytes.div_ceil(1 << 20),
         BYTES_MAX >> 20
@@ -102,7 +102,7 @@ pub enum DirectoryError {
         why: &'static str,
     },
     /// The stored form is damaged or belongs to a newer version.
-    #[error("its data cannot be read: {0}")]
+    #[error("the deploy data cannot be read: {0}")]
     Damaged(&'static str),
 }
 
@@ -123,7 +123,7 @@ impl Directory {
         });
         let index = Index { v: VERSION, files: listed.collect() };
         let mut data = serde_json::to_vec(&index)
-            .map_err(|_| DirectoryError::Damaged("its files cannot be listed"))?;
+            .map_err(|_| DirectoryError::Damaged("the file list cannot be encoded"))?;
         data.push(b'\n');
         files.iter().for_each(|file| data.extend(&file.bytes));
         Directory::decode(data)
@@ -136,20 +136,20 @@ impl Directory {
     pub fn decode(data: Vec<u8>) -> Result<Self, DirectoryError> {
         let damaged = DirectoryError::Damaged;
         let end = data.iter().take(INDEX_BYTES_MAX).position(|byte| *byte == b'\n');
-        let end = end.ok_or(damaged("it has no list of files"))?;
+        let end = end.ok_or(damaged("the file list is missing"))?;
         let index: Index = serde_json::from_slice(&data[..end])
             .map_err(|_| damaged("the list of files is not valid"))?;
         if index.v != VERSION {
-            return Err(damaged("it has a newer format; update quorate on this host"));
+            return Err(damaged("the format is too new; update quorate on this host"));
         }
         check_limits(index.files.iter().map(|file| (file.path.as_str(), file.size as u64)))?;
         let (mut files, mut at) = (BTreeMap::new(), end + 1);
         for Listed { path, size, executable, sha256 } in index.files {
             check_path(&path)?;
             let range = at..at + size;
-            let bytes = data.get(range.clone()).ok_or(damaged("it is shorter than its list"))?;
+            let bytes = data.get(range.clone()).ok_or(damaged("a file is truncated"))?;
             if digest(bytes) != sha256 {
-                return Err(damaged("a file differs from its SHA-256"));
+                return Err(damaged("a file does not match its SHA-256"));
             }
             at = range.end;
             let twice = files.insert(path.clone(), File { range, executable, sha256 }).is_some();
@@ -158,17 +158,17 @@ impl Directory {
             }
         }
         if at != data.len() {
-            return Err(damaged("it is longer than its list"));
+            return Err(damaged("extra bytes follow the last file"));
         }
         let is_file = |path: &str| files.contains_key(path);
         let clash = files.keys().find(|path| parents(path).any(is_file));
         if let Some(path) = clash.cloned() {
-            return Err(DirectoryError::Path { path, why: "its directory is a file, too" });
+            return Err(DirectoryError::Path { path, why: "a parent path is a file" });
         }
         Ok(Directory { sha256: digest(&data), data: data.into(), files })
     }
 
-    /// The stored form.
+    /// The directory as it is encoded in the store.
     pub fn data(&self) -> &[u8] {
         &self.data
     }
@@ -193,7 +193,7 @@ impl Directory {
         self.files.get(path).map(|file| self.bytes(file))
     }
 
-    /// Whether its owner may execute this file.
+    /// Whether the file is executable by its owner.
     pub fn is_executable(&self, path: &str) -> bool {
         self.files.get(path).is_some_and(|file| file.executable)
     }
@@ -223,7 +223,7 @@ impl fmt::Debug for Directory {
 /// Checks the number and the size of files.
 ///
 /// # Errors
-/// There are none, too many, or too large ones.
+/// There are no files or too many files, or their total size is too large.
 pub fn check_limits<'a>(
     files: impl Iterator<Item = (&'a str, u64)> + Clone,
 ) -> Result<(), DirectoryError> {
@@ -247,13 +247,13 @@ pub fn check_limits<'a>(
     Err(DirectoryError::TooLarge { bytes, largest })
 }
 
-/// Checks that a path names a file in the directory, in its shortest form.
+/// Checks that a path is relative and normalised, so that it stays inside the directory.
 fn check_path(path: &str) -> Result<(), DirectoryError> {
     let why = match path {
         _ if path.len() > PATH_BYTES_MAX => "it is longer than 1024 bytes",
         _ if path.contains('\0') => "it contains a NUL byte",
         _ if path.split('/').any(|part| matches!(part, "" | "." | "..")) => {
-            "it does not lead straight to a file of the directory"
+            "it is absolute, or has an empty, `.` or `..` component"
         }
         _ => return Ok(()),
     };
@@ -352,7 +352,7 @@ pub(super) mod tests {
             let at = at % data.len();
             prop_assume!(data[at] != to);
             data[at] = to;
-            // What is accepted is another valid directory, with another digest.
+            // If the changed data still decode, their digest must differ.
             if let Ok(other) = Directory::decode(data) {
                 prop_assert_ne!(other.sha256(), whole.sha256());
             }

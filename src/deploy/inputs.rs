@@ -1,10 +1,10 @@
 //! Input files of a deploy on a host. The path of a file depends on its content. An unchanged file
-//! keeps its path, so its resources do not run again.
+//! keeps its path, so the resources that use it do not run again.
 
 use super::directory::{Directory, File, digest};
 
-/// The length of an address. It only has to rule out accidental matches, because a deployer is root
-/// on the host anyway.
+/// The number of hex digits in `Input::address`. The hash only has to rule out accidental
+/// collisions, because a deployer is root on the host anyway.
 const ADDRESS_DIGITS: usize = 32;
 
 /// A file or directory that a graph file of the deploy names.
@@ -12,15 +12,15 @@ const ADDRESS_DIGITS: usize = 32;
 pub struct Input<'a> {
     /// A hash of the input's name and content. It names the directory that holds this input.
     pub address: String,
-    /// The name of the input in that directory.
+    /// The name of the input inside the `address` directory.
     pub name: &'a str,
-    /// Its files: path below the input, content, and whether it is executable. The path is empty
-    /// if the input is itself a file.
+    /// The input's files, each as relative path, content and executable flag. The path is empty if
+    /// the input is itself a file.
     pub files: Vec<(&'a str, &'a [u8], bool)>,
 }
 
 impl Directory {
-    /// Finds an input by its relative path, in its shortest form. A trailing slash is possible.
+    /// Finds an input by its normalised relative path. A trailing slash is ignored.
     pub fn input(&self, path: &str) -> Option<Input<'_>> {
         let path = path.trim_end_matches('/');
         if let Some((own, file)) = self.files.get_key_value(path) {

@@ -1,7 +1,7 @@
 //! Deploys: directories that the store keeps, and from which hosts take their graph files.
 //!
-//! `quorate deploy` writes a directory to the store, and agents without a graph file of their own
-//! apply the newest one that is meant for them. These modules do no input or output.
+//! `quorate deploy` writes a directory to the store. An agent without a local graph file applies
+//! the newest deploy that targets its host. These modules do no input or output.
 
 mod choice;
 mod directory;

@@ -1,8 +1,9 @@
 //! Computes what a deploy changes on each host: the difference between the graph before and the
 //! graph after it.
 //!
-//! First the exports of all hosts are computed, then what each host collects. Collected resources
-//! are never exported again, so this is exact. It assumes that every resource succeeds.
+//! The preview first computes the exports of all hosts, and then the resources that each host
+//! collects. One pass is enough, because collected resources are never exported again. The preview
+//! assumes that every resource succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,19 +19,20 @@ use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::Value;
 
-/// The time between the old and the new graph. It is longer than all waits of rules together.
+/// The simulated time between the old and the new graph. It is long enough for every delay of a
+/// collect rule to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The preview simulates at most this many delays of collect rules.
 const WAITS_MAX: usize = 100;
 
-/// The hosts that follow deploys, and what they share.
+/// The input of a preview: the hosts that run deploys, the exports and the site settings.
 #[derive(Clone, Debug, Default)]
 pub struct Scene {
-    /// The labels of hosts and the policy.
+    /// The export policy and the host labels.
     pub site: Arc<Site>,
     /// The published exports. For the hosts in `hosts`, the preview computes the exports instead.
     pub exports: Exports,
-    /// What each host runs before and after the change.
+    /// The programs (parsed graph files) that each host runs before and after the change.
     pub hosts: BTreeMap<HostName, Programs>,
 }
 
@@ -48,24 +50,24 @@ pub struct Programs {
 pub struct ResourceChange {
     /// The resource.
     pub id: ResourceId,
-    /// What differs.
+    /// How the resource changes.
     pub what: Difference,
 }
 
 /// How a resource differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// The host begins to manage it.
+    /// The host begins to manage the resource.
     Added,
     /// The values of these fields differ. An empty list means that only meta parameters differ.
     Changed(Vec<(String, Option<Value>, Option<Value>)>),
-    /// The host does not manage it any more. It stays as it is.
+    /// The host stops managing the resource, but does not remove it.
     Dropped,
-    /// The host removes it, because no host exports it any more.
+    /// The host removes the resource, because no host exports it any more.
     Removed,
 }
 
-/// The changes on one host, or the mistakes that make it reject its program.
+/// The changes on one host, or the errors for which the host would reject its program.
 pub type HostChanges = Result<Vec<ResourceChange>, Vec<Diagnostic>>;
 
 /// The changes on each host.
@@ -78,7 +80,7 @@ pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     scene.hosts.iter().map(one).collect()
 }
 
-/// The graph that each host runs after the change, or its mistakes.
+/// The graph that each host runs after the change, or the errors in the host's program.
 pub fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic>>> {
     let after = exports(scene, |one| &one.after);
     let one = |(host, programs): (&HostName, &Programs)| {
@@ -92,7 +94,7 @@ fn this_host(site: &Site, host: &HostName) -> ThisHost {
     ThisHost { labels: site.labels(host), ..ThisHost::new(host.clone()) }
 }
 
-/// All exports while every host runs the selected program.
+/// Returns the exports that exist if every host runs the program that `program` selects.
 fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<Arc<Export>> {
     let others = scene.exports.iter().filter(|one| !scene.hosts.contains_key(&one.address.from));
     let mut all: BTreeMap<_, _> =
@@ -105,7 +107,7 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // With the highest revision, the export counts as authenticated.
+            // Use the highest revision, so that the export counts as authenticated.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));
@@ -130,7 +132,7 @@ fn host_changes(
     Ok(differences(&old, &new, &removed))
 }
 
-/// The graph for these exports, after all waits of rules have ended.
+/// The graph for these exports, after all delays of collect rules have expired.
 fn settled(
     planner: &mut Planner,
     scene: &Scene,

@@ -6,33 +6,34 @@ use super::choice::Deploys;
 use crate::exchange::convergence::{ConvergenceRecord, RejectedDeploy, WHY_MAX};
 use crate::ident::{HostName, counted, shown, shown_up_to};
 
-/// What the store knows about a host.
+/// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownHost {
-    /// Whether its agent runs.
+    /// Whether the host's agent runs.
     pub online: bool,
-    /// Its last convergence record.
+    /// The host's last convergence record.
     pub record: Option<ConvergenceRecord>,
 }
 
 impl KnownHost {
-    /// Whether it follows deploys. Also true for a host that has not reported yet.
+    /// Whether the host runs deploys instead of a local graph file. Also true for a host that has
+    /// not reported yet.
     pub fn follows(&self) -> bool {
         let deploy = self.record.as_ref().map(|record| record.deploy.as_ref());
         deploy.is_none_or(|deploy| deploy.is_some_and(|deploy| deploy.follows))
     }
 
-    /// Whether it is online and has reported that it follows deploys.
+    /// Whether the host is online and has reported that it runs deploys.
     pub fn is_reporting(&self) -> bool {
         self.online && self.record.is_some() && self.follows()
     }
 
-    /// The deploy that it has rejected.
+    /// The deploy that the host has rejected.
     pub fn rejects(&self) -> Option<u64> {
         Some(self.record.as_ref()?.deploy.as_ref()?.rejected.as_ref()?.id)
     }
 
-    /// The deploy that it runs.
+    /// The deploy that the host runs.
     pub fn runs(&self) -> Option<u64> {
         self.record.as_ref()?.deploy_id()
     }
@@ -41,35 +42,35 @@ impl KnownHost {
 /// The state of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostState {
-    /// It runs its deploy, and nothing failed.
+    /// The host runs its deploy, and nothing failed.
     Converged(Option<u64>),
-    /// It has not finished yet.
+    /// The host has not finished yet.
     Busy,
-    /// It runs its deploy, but resources failed.
+    /// The host runs its deploy, but resources failed.
     Failed {
         /// The number of resources that failed or are blocked.
         count: usize,
         /// The names of the first failed resources.
         names: Vec<String>,
     },
-    /// It cannot use its deploy.
+    /// The host cannot use its deploy.
     Rejected {
         /// The reason.
         why: String,
-        /// The deploy that it keeps.
+        /// The deploy that the host continues to run instead.
         keeps: Option<u64>,
     },
-    /// It keeps this deploy, which the store does not have any more.
+    /// The host keeps this deploy, which the store does not have any more.
     Kept(u64),
-    /// Its agent runs and has reported nothing.
+    /// The host's agent runs and has reported nothing.
     Silent,
-    /// Its agent does not run.
+    /// The host's agent does not run.
     Offline,
-    /// It went offline while a command waited for it. The deploy may be the cause.
+    /// The host went offline while a command waited for it. The deploy may be the cause.
     WentOffline,
-    /// It runs a graph file of its own.
+    /// The host runs a graph file of its own.
     OwnFile,
-    /// Its agent does not know deploys.
+    /// The host's agent is too old to support deploys.
     TooOld,
 }
 
@@ -91,7 +92,8 @@ impl HostState {
                 HostState::Kept(deploy.id.unwrap_or_default())
             }
             _ if deploy.id != wanted || !record.converged => HostState::Busy,
-            // This report is older than a rollback. The host may be running the undone deploy.
+            // The host wrote this report before the latest rollback, so it may still be running the
+            // rolled-back deploy.
             _ if deploy.rolled_back < deploys.newest_rolled_back(host) => HostState::Busy,
             _ if deploy.failures > 0 => {
                 HostState::Failed { count: deploy.failures, names: deploy.failed.clone() }
@@ -127,7 +129,8 @@ impl HostState {
         }
     }
 
-    /// The state as text. `newest` is the deploy that the reader expects.
+    /// The state as text. For a converged host, the text names its deploy only if that differs from
+    /// `newest`.
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
             HostState::Converged(None) if newest.is_some() => {
@@ -155,8 +158,8 @@ impl HostState {
                 format!("rejected, {keeps}: {}", shown_up_to(why, WHY_MAX))
             }
             HostState::Kept(id) => format!(
-                "keeps deploy {id}, which the store has lost; deploy again, or accept the store \
-                 there with `quorate collect accept --store`"
+                "keeps deploy {id}, which the store has lost; deploy again, or run `quorate \
+                 collect accept --store` on the host to give up that deploy"
             ),
             HostState::Silent => {
                 "has not reported anything; its agent has just started, or runs with --noop"
@@ -165,13 +168,13 @@ impl HostState {
             HostState::Offline => "offline".to_owned(),
             HostState::WentOffline => "went offline during the deploy".to_owned(),
             HostState::OwnFile => "runs its own file".to_owned(),
-            HostState::TooOld => "runs a version without deploys; update it".to_owned(),
+            HostState::TooOld => "needs a newer quorate to run deploys".to_owned(),
         }
     }
 }
 
 /// The states of all hosts. Hosts count as busy until all of them have received the same exports,
-/// because another export can cause more work.
+/// because a late export can still change a host's graph.
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,
@@ -272,11 +275,11 @@ mod tests {
             (
                 true,
                 Some(runs(3)),
-                "keeps deploy 3, which the store has lost; deploy again, or accept the store there \
-                 with `quorate collect accept --store`",
+                "keeps deploy 3, which the store has lost; deploy again, or run `quorate collect \
+                 accept --store` on the host to give up that deploy",
             ),
             (true, Some(DeployStatus::default()), "runs its own file"),
-            (true, None, "runs a version without deploys; update it"),
+            (true, None, "needs a newer quorate to run deploys"),
         ] {
             let state = HostState::of(&h1, &known(online, deploy), &two);
             assert_eq!(state.text(Some(2)), wanted);

@@ -10,10 +10,12 @@ use crate::store::PREFIX;
 /// The format version of a record.
 const VERSION: u32 = 1;
 
-/// The default of `--return-after`. Elections and restarts of voters take less time.
+/// The default of `--return-after`. It is longer than an election or a voter's restart, so neither
+/// makes hosts revert a deploy.
 const RETURN_AFTER_SECONDS: u32 = 120;
 
-/// The size of a piece of the data. A transaction of etcd holds at most 1.5 MiB.
+/// A deploy's data are stored in pieces of this size, since an etcd transaction holds at most 1.5
+/// MiB.
 pub const PIECE_BYTES: usize = 500 << 10;
 
 /// `deploy/ID`: a deploy without its data.
@@ -28,12 +30,12 @@ pub struct DeployRecord {
     /// The number of files.
     #[serde(default)]
     pub files: u64,
-    /// Names and patterns of the hosts that it is for. `None` means all hosts.
+    /// The target hosts, as names or patterns. `None` means all hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<Vec<String>>,
-    /// The user and the host where the command ran; for people.
+    /// The user and the host where the command ran; for display only.
     pub by: String,
-    /// Seconds since 1970; for people.
+    /// When the deploy was stored, in seconds since 1970; for display only.
     pub at: u64,
     /// The description that the user gave.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -44,7 +46,7 @@ pub struct DeployRecord {
     /// Set when the deploy was rolled back. No host runs it from then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<RolledBack>,
-    /// The seconds of `--return-after`. See [`DeployRecord::return_limit`].
+    /// The value of `--return-after`, in seconds. See [`DeployRecord::return_limit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub return_after: Option<u32>,
 }
@@ -74,14 +76,15 @@ pub struct RolledBack {
 /// The deploy that a host runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningDeploy {
-    /// Its number.
+    /// The deploy's number.
     pub id: u64,
-    /// The SHA-256 of its data. After a store was restored, another deploy can have this number.
+    /// The SHA-256 of the deploy's data. The number alone is ambiguous, since a restored store can
+    /// reuse numbers.
     pub sha256: String,
 }
 
 impl DeployRecord {
-    /// Creates a record for these data.
+    /// Creates a record for a deploy with this digest and size.
     pub fn new(sha256: &str, size: u64, files: u64, by: &str, at: u64) -> Self {
         let (sha256, by) = (sha256.to_owned(), by.to_owned());
         let (v, on, message, git, rolled_back, return_after) =
@@ -89,8 +92,9 @@ impl DeployRecord {
         DeployRecord { v, sha256, size, files, on, by, at, message, git, rolled_back, return_after }
     }
 
-    /// How long a host waits for the store after it has applied this deploy. Without an answer, it
-    /// returns to its previous deploy. `None` if hosts never return.
+    /// How long a host waits for the store after it has applied this deploy. If the store does not
+    /// answer in time, the host returns to its previous deploy. `None` disables this automatic
+    /// return.
     pub fn return_limit(&self) -> Option<Duration> {
         let seconds = self.return_after.unwrap_or(RETURN_AFTER_SECONDS);
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
@@ -101,7 +105,7 @@ impl DeployRecord {
         serde_json::to_vec(self).expect("it has text keys and writing to memory cannot fail")
     }
 
-    /// Decodes a record. Returns `None` if it is not in this format.
+    /// Decodes a record. Returns `None` if the record is invalid or has another format version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let record: DeployRecord = serde_json::from_slice(bytes).ok()?;
         (record.v == VERSION).then_some(record)
@@ -150,7 +154,7 @@ pub fn data_of(key: &str) -> Option<(u64, u64)> {
     Some((id.parse().ok()?, piece.parse().ok()?))
 }
 
-/// The key that the command holds while it writes.
+/// The lock key that `quorate deploy` holds while it writes.
 pub fn deployer_key() -> String {
     format!("{PREFIX}deployer")
 }

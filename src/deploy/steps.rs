@@ -24,7 +24,7 @@ pub enum StepError {
     /// The text is not a step.
     #[error("expected a number above 0, a percentage from 1% to 100%, or `all`, as in 1,10%,all")]
     Invalid,
-    /// No host could show whether the deploy works.
+    /// No host is online to try the deploy on.
     #[error("--steps needs an online host to try the deploy on; see `quorate deploy status`")]
     NoHost,
 }
@@ -48,8 +48,9 @@ impl FromStr for Step {
 /// Returns the hosts that run the deploy after each step. `None` means all hosts. Steps that add no
 /// host are left out.
 ///
-/// `begun` is the same deploy, if an earlier command has stored it for some hosts. The first stage
-/// then consists of these hosts, so that the deploy continues only if they are healthy.
+/// If an earlier command has already deployed the same content to some hosts, `begun` is the record
+/// of that deploy. The first stage then consists of these hosts, so that the deploy continues only
+/// if they are healthy.
 ///
 /// # Errors
 /// No host is online.
@@ -61,7 +62,8 @@ pub fn stages(
     if online.is_empty() {
         return Err(StepError::NoHost);
     }
-    // A deploy for all hosts is not paused. It is being repeated from the start.
+    // If the earlier deploy already targets all hosts, there is nothing to resume. Start with the
+    // first step.
     let begun = begun.filter(|record| record.on.is_some());
     let has_it = |host: &HostName| begun.is_some_and(|record| record.is_for(host));
     online.sort_by_cached_key(|host| (!has_it(host), host.clone()));

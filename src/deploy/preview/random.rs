@@ -17,13 +17,13 @@ use crate::exchange::site::hosts::{HostRecord, SiteRecords, host_key, hosts_pref
 use crate::store::memory::MemoryStore;
 use crate::store::{Op, Store, Txn};
 
-/// Number of directories without `QUORATE_CASES`.
+/// How many directories are tested if `QUORATE_CASES` is not set.
 const CASES: u64 = 200;
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 const CHANNELS: [&str; 2] = ["default", "other"];
 const LABELS: [&str; 2] = ["a", "b"];
 
-/// Random numbers that follow from a seed (splitmix64).
+/// A seeded random number generator (splitmix64).
 struct Dice(u64);
 
 impl Dice {
@@ -175,7 +175,7 @@ impl SimulatedHost {
         }
     }
 
-    /// Publishes the exports of its program. All its resources have succeeded.
+    /// Publishes the exports of the host's program, as if all its resources had succeeded.
     async fn publish(&mut self, store: &MemoryStore, site: &Site) {
         self.read(store).await;
         let host = &self.me.host;
@@ -193,10 +193,10 @@ impl SimulatedHost {
         }
     }
 
-    /// Makes the graph for the exports that it knows, and removes withdrawn resources.
+    /// Builds the graph from the exports that the host has read, and removes withdrawn resources.
     fn compile(&mut self, site: &Arc<Site>) {
         let (exports, overrides) = (self.roster.exports(), Overrides::default());
-        // A removal, and the end of a wait, need another step.
+        // Run the planner again after each removal and after each delay.
         for _ in 0..WAITS_MAX {
             self.now += Duration::from_millis(10);
             let known = KnownExports { now: true, once: true };
@@ -230,8 +230,8 @@ async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
     Arc::new(Site { complete: true, ..records.grants() })
 }
 
-/// Plays one case. Returns the number of resources of other hosts, and whether all hosts accepted
-/// the directory.
+/// Runs one case. Returns the number of collected resources, and whether all hosts accepted the
+/// directory.
 async fn play(seed: u64) -> (usize, bool) {
     let (mut dice, store) = (Dice(seed), MemoryStore::new());
     let site = site(&store, &mut dice).await;
