@@ -1,4 +1,5 @@
-//! The compiled conditions of a rule's `where`. They also report which condition is false.
+//! The compiled conditions of a rule's `where`. If an export does not match, the result names the
+//! condition that failed.
 
 use super::pattern::Test;
 use super::{Expression, Pattern, Scope, Subject, ThisHost, Vars};
@@ -8,11 +9,11 @@ use crate::spec::rule::{LabelTest, Matcher, Where};
 /// A [`Where`], compiled.
 #[derive(Debug)]
 pub enum Filter {
-    /// All of these are true.
+    /// All of these conditions are true.
     All(Vec<Filter>),
-    /// At least one of these is true.
+    /// At least one of these conditions is true.
     Any(Vec<Filter>),
-    /// This is false.
+    /// The inner condition is false.
     Not(Box<Filter>),
     /// A condition on a part of the export.
     Part(Part, Pattern, String),
@@ -22,12 +23,12 @@ pub enum Filter {
     If(Expression),
 }
 
-/// Which part of an export.
+/// The part of an export that a condition tests.
 #[derive(Clone, Debug)]
 pub enum Part {
-    /// Its name.
+    /// The export's name.
     Name,
-    /// Its host.
+    /// The exporting host.
     Host,
     /// A field.
     Field(String),
@@ -51,7 +52,7 @@ pub struct LabelPattern(Test);
 pub struct Miss {
     /// The tested part, for instance `labels.role`.
     pub what: String,
-    /// The whole reason.
+    /// The full explanation, for messages.
     pub why: String,
     /// Whether the condition could not be evaluated: a name in it is undefined, or its result is
     /// neither true nor false.
@@ -116,7 +117,7 @@ impl Filter {
                 (may_not, may)
             }
             Filter::Part(Part::Field(_), ..) | Filter::If(_) => (true, true),
-            // Labels of hosts may become known later.
+            // Either result is possible, since the host's labels may not be known yet.
             Filter::Label(Whose::Host, ..) => (true, true),
             known => {
                 let holds = known.ask(asked).is_none();
@@ -133,15 +134,15 @@ impl Filter {
                 for one in list {
                     misses.push(one.ask(asked)?);
                 }
-                // A condition that could not be evaluated is a better explanation than one that is
-                // just false.
+                // Prefer to report a condition that could not be evaluated, since that is more
+                // useful than a condition that is just false.
                 let at = misses.iter().position(|miss| miss.skipped).unwrap_or(0);
                 let miss = (at < misses.len()).then(|| misses.swap_remove(at));
                 Some(miss.unwrap_or_else(|| Miss::no("any", "the list is empty".to_owned())))
             }
             Filter::Not(one) => match one.ask(asked) {
                 None => Some(Miss::no("not", "the condition in `not` is true".to_owned())),
-                // The opposite of a condition that could not be evaluated is unknown, too.
+                // The negation of a condition that could not be evaluated is unknown, too.
                 Some(miss) if miss.skipped => Some(miss),
                 Some(_) => None,
             },
@@ -157,7 +158,7 @@ impl Filter {
             Filter::If(expression) => {
                 match expression.truth(&Vars::of_export(asked.subject, asked.me)) {
                     Ok(true) => None,
-                    Ok(false) => Some(Miss::no("if", "if is false".to_owned())),
+                    Ok(false) => Some(Miss::no("if", "the `if` condition is false".to_owned())),
                     Err(why) => Some(Miss { what: "if".to_owned(), why, skipped: true }),
                 }
             }
@@ -218,7 +219,7 @@ impl Miss {
     }
 }
 
-/// Text from another host, shortened for a message with one line.
+/// Text from another host, shortened for a one-line message.
 fn brief(text: &str) -> String {
     text.chars().take(60).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

@@ -1,8 +1,8 @@
 //! Decides whether an export matches a rule, and evaluates the templates of the rule.
 //!
-//! Expressions and templates come only from files of this host. From an exporting host, only the
-//! patterns that select collecting hosts are evaluated. All its other data is treated as plain
-//! values. All functions here take a limited time.
+//! Expressions and templates come only from files of this host. Data from an exporting host are
+//! never evaluated, except for the patterns that select collecting hosts. All functions here run in
+//! bounded time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ pub use self::conditions::{Filter, Miss};
 /// The host on which a rule is evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThisHost {
-    /// Its name.
+    /// The host's name.
     pub host: HostName,
-    /// The labels that an operator gave it.
+    /// The labels that an operator gave the host.
     pub labels: BTreeMap<String, String>,
     /// Facts that the host has collected about itself.
     pub facts: BTreeMap<String, String>,
@@ -46,11 +46,11 @@ impl ThisHost {
 /// One export as conditions and templates see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// The name that it is published under.
+    /// The name that the export is published under.
     pub name: &'a str,
-    /// Its kind.
+    /// The export's kind.
     pub kind: &'a str,
-    /// The host that exports it.
+    /// The exporting host.
     pub host: &'a HostName,
     /// The channel.
     pub channel: &'a str,
@@ -58,7 +58,7 @@ pub struct Subject<'a> {
     pub labels: &'a BTreeMap<String, String>,
     /// The labels that an operator gave the exporting host.
     pub host_labels: &'a BTreeMap<String, String>,
-    /// Its fields.
+    /// The export's fields.
     pub fields: &'a Fields,
 }
 
@@ -83,7 +83,7 @@ pub enum Hosts {
 }
 
 impl Hosts {
-    /// Compiles a selector, or returns its mistake.
+    /// Compiles a selector, or returns why it is invalid.
     pub fn new(selector: &HostSelector) -> Result<Self, String> {
         match selector {
             HostSelector::Names(_) if selector.is_everybody() => Ok(Hosts::All),
@@ -102,7 +102,7 @@ impl Hosts {
     }
 }
 
-/// Checks a selector, and returns its mistake.
+/// Checks a selector, and returns an error message if it is invalid.
 pub fn check_hosts(selector: &HostSelector) -> Result<(), String> {
     match selector {
         HostSelector::Names(globs) => Globs::new(globs).map(drop),

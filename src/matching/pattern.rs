@@ -1,6 +1,7 @@
-//! Patterns for texts: an equal text, a glob, or a regular expression for the whole text.
+//! Patterns for texts: an exact string, a glob, or a regular expression for the whole text.
 //!
-//! An empty pattern or an unclosed one is an error, because it would match nothing.
+//! An empty glob, or a pattern with an unclosed bracket, is an error, because it would match
+//! nothing.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +20,15 @@ const REGEX_SIZE_MAX: usize = 1 << 20;
 /// A [`Matcher`], compiled.
 #[derive(Clone, Debug)]
 pub enum Pattern {
-    /// The text is equal to this one.
+    /// The text equals this string.
     Is(String),
     /// The text matches this glob.
     Glob(bytes::Regex),
     /// This regular expression matches the whole text.
     Regex(Regex),
-    /// At least one of these matches.
+    /// At least one of these patterns matches.
     Any(Vec<Pattern>),
-    /// This does not match.
+    /// The inner pattern does not match.
     Not(Box<Pattern>),
 }
 
@@ -71,14 +72,14 @@ fn is_plain(glob: &str) -> bool {
     !glob.is_empty() && !glob.contains(['*', '?', '[', ']', '{', '}', '\\'])
 }
 
-/// Compiles a glob. Avoids globset's own compiler, which assumes that compilation cannot fail. It
-/// does fail if braces are nested more deeply than a regular expression allows.
+/// Compiles a glob. Avoids globset's own compiler, which assumes that compilation cannot fail.
+/// Compilation does fail if braces are nested more deeply than a regular expression allows.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
         return Err("an empty glob matches nothing".to_owned());
     }
     if text.len() > GLOB_BYTES_MAX {
-        return Err(format!("a glob has at most {GLOB_BYTES_MAX} bytes"));
+        return Err(format!("a glob may have at most {GLOB_BYTES_MAX} bytes"));
     }
     let built = GlobBuilder::new(text).literal_separator(slashes).backslash_escape(true).build();
     let glob = built.map_err(|why| format!("the glob `{text}` is not valid: {}", why.kind()))?;
@@ -91,9 +92,10 @@ fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
 
 fn regex(text: &str) -> Result<Regex, String> {
     if text.len() > REGEX_BYTES_MAX {
-        return Err(format!("a regex has at most {REGEX_BYTES_MAX} bytes"));
+        return Err(format!("a regex may have at most {REGEX_BYTES_MAX} bytes"));
     }
-    // Compile the text alone first. The added parentheses could hide unbalanced ones in the text.
+    // Compile the regex without anchors first. Wrapping it in `^(?:…)$` could hide unbalanced
+    // parentheses.
     let build = |text: &str| RegexBuilder::new(text).size_limit(REGEX_SIZE_MAX).build();
     build(text).and_then(|_| build(&format!("^(?:{text})$"))).map_err(|why| {
         let why = why.to_string();
@@ -102,7 +104,7 @@ fn regex(text: &str) -> Result<Regex, String> {
     })
 }
 
-/// Patterns of which one must match.
+/// A list of globs that matches if any glob matches.
 #[derive(Clone, Debug)]
 pub struct Globs(Vec<Pattern>);
 

@@ -51,7 +51,7 @@ pub enum TemplateError {
 pub struct Expression(Expr);
 
 impl Expression {
-    /// Compiles an expression and checks its syntax, its length and its names.
+    /// Compiles an expression and checks its syntax, its length and its variable names.
     pub fn new(source: &str, scope: Scope) -> Result<Self, String> {
         parse::expression(source, scope).map(Expression)
     }
@@ -71,7 +71,7 @@ impl Expression {
 pub struct Template(Vec<Part>);
 
 impl Template {
-    /// Compiles a template and checks its syntax, its length and its names.
+    /// Compiles a template and checks its syntax, its length and its variable names.
     pub fn new(source: &str, scope: Scope) -> Result<Self, String> {
         parse::template(source, scope).map(Template)
     }
@@ -81,8 +81,8 @@ impl Template {
         self.0.iter().all(|part| matches!(part, Part::Text(_)))
     }
 
-    /// The result. It keeps its type if the template is exactly one `{{ … }}`, and is a text
-    /// otherwise.
+    /// Evaluates the template. If the template is exactly one `{{ … }}`, the result has the type of
+    /// that expression. Otherwise the result is a string.
     pub fn value(&self, vars: &Vars<'_>) -> Result<Value, TemplateError> {
         let [Part::Put(expr)] = self.0.as_slice() else { return self.text(vars).map(Value::Str) };
         let mut run = Run::new(vars)?;
@@ -90,13 +90,13 @@ impl Template {
         run.kept(&value)
     }
 
-    /// The result as a text.
+    /// Renders the template as a string.
     pub fn text(&self, vars: &Vars<'_>) -> Result<String, TemplateError> {
         Run::new(vars)?.text(&self.0, false)
     }
 
-    /// The result as a path. Each inserted value must be a single plain part of it, unless it went
-    /// through `subpath`.
+    /// Renders the template as a path. Each inserted value must be a single path segment, unless it
+    /// comes from the `subpath` filter.
     pub fn path(&self, vars: &Vars<'_>) -> Result<String, TemplateError> {
         Run::new(vars)?.text(&self.0, true)
     }

@@ -77,7 +77,7 @@ fn a_glob_crosses_slashes_in_names_and_not_in_paths() {
 fn invalid_globs_and_regexes_are_rejected() {
     for wrong in ["", "[ab", "{a,b", "a]b}"] {
         if wrong == "a]b}" {
-            // The closing bracket has no opening one, so only the brace is wrong.
+            // An unmatched `]` is allowed, so test only the unmatched `}`.
             assert!(Pattern::new(&Matcher::Glob("ab}".to_owned())).is_err());
             continue;
         }
@@ -147,7 +147,7 @@ fn value_in_a_path_is_a_single_part_of_it() {
         assert!(path(&format!("/srv/{{{{ '{wrong}'|subpath }}}}")).is_err(), "{wrong:?}");
         assert!(path(&format!("/srv/{{{{ '{wrong}' }}}}")).is_err(), "{wrong:?}");
     }
-    // A marked value is checked again when it is inserted.
+    // If another filter changes the result of `subpath`, the value is checked again.
     assert!(path("/srv/{{ 'a/..b'|subpath|trim('b') }}").is_err());
     assert_eq!(literal_prefix("/srv/{{ host }}/a"), Some("/srv/"));
     assert_eq!(literal_prefix("/{{ host }}"), None);
@@ -237,7 +237,7 @@ fn no_source_is_too_long_or_too_deep_for_the_stack() {
 /// The limits for each filter are tested in `tests/templates.rs`.
 #[test]
 fn few_words_make_no_large_value() {
-    let spent = Err("it needs too much time or memory".to_owned());
+    let spent = Err("evaluation needs too much time or memory".to_owned());
     let doubled = "{% set x = 'aaaaaaaaaaaaaaaa' %}".to_owned() + &"{% set x = x ~ x %}".repeat(40);
     assert_eq!(text(&doubled), spent);
     let more = "|replace('a', 'aaaaaaaaaaaaaaaaaaaa')".repeat(8);

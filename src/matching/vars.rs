@@ -1,5 +1,5 @@
-//! The values that expressions and templates can use: exports and this host. They are read in place
-//! and never evaluated as templates.
+//! The values that expressions and templates can use: exports and this host. The values are
+//! borrowed, and are never themselves evaluated as templates.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -38,25 +38,25 @@ impl<'a> Vars<'a> {
     }
 }
 
-/// A value during evaluation. Copies share their content.
+/// A value during evaluation. Cloning does not copy the content.
 #[derive(Clone, Debug)]
 pub(super) enum Val<'v> {
     Bool(bool),
     Int(i64),
-    /// An existing text.
+    /// A string borrowed from the template or its variables.
     Text(&'v str),
-    /// A new text.
+    /// A string created during evaluation.
     Made(Rc<str>),
-    /// A text that went through `subpath`.
+    /// A relative path that the `subpath` filter has checked.
     Subpath(Rc<str>),
-    /// An existing list.
+    /// A list borrowed from the template or its variables.
     Items(&'v [Value]),
-    /// A new list of existing values.
+    /// A list created during evaluation.
     List(Rc<[Val<'v>]>),
     Map(Map<'v>),
 }
 
-/// An existing map. Expressions cannot create maps.
+/// A map borrowed from the template or its variables. Expressions cannot create maps.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Map<'v> {
     Values(&'v BTreeMap<String, Value>),
@@ -68,7 +68,7 @@ pub(super) enum Map<'v> {
     Turn(usize, usize),
 }
 
-/// A text, a number or a truth value. These can be compared and written.
+/// A string, a number or a boolean. Only these types can be compared and printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scalar<'v> {
     Bool(bool),

@@ -13,7 +13,7 @@ use crate::matching::TemplateError;
 use crate::matching::vars::{Scalar, Val};
 use crate::spec::Value;
 
-/// A filter: its name, the names of its arguments, and how many of them it needs.
+/// A filter: its name, the names of its arguments, and how many arguments are required.
 #[derive(Debug)]
 pub(crate) struct Pipe {
     pub(crate) name: &'static str,
@@ -94,8 +94,8 @@ fn dirname(text: &str) -> String {
     }
 }
 
-/// Converts a text to a single plain part of a path. All characters except letters, digits, `.`,
-/// `_` and `-` become dashes.
+/// Converts a text to a single path segment. All characters except letters, digits, `.`, `_` and
+/// `-` become dashes.
 fn slug(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-');
     let slug: String = text.chars().map(|c| if plain(c) { c } else { '-' }).collect();
@@ -105,7 +105,8 @@ fn slug(text: &str) -> String {
     }
 }
 
-/// Marks a relative path, so that it may be inserted into a path with its slashes.
+/// Checks a relative path and marks it as safe, so that a path template may insert it despite its
+/// slashes.
 fn subpath<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
     let text = written(scalar(of)?);
     run.pay(text.len().saturating_mul(SLOW))?;
@@ -202,8 +203,8 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     if filter.is_none() && name.is_some() {
         return Err(wrong("`map` takes the name of a filter that needs no arguments"));
     }
-    // The default must be a single text or number. If each item contained a list, repeated use
-    // could double its size again and again.
+    // The default must be a single text or number. With a list as the default, each further `map`
+    // could multiply the size of the result.
     given[2].as_ref().map(scalar).transpose()?;
     let mut made = Vec::new();
     for item in run.items(of)?.iter() {
@@ -226,7 +227,10 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
     if op.is_some() != by[2].is_some()
         || op.is_none() && !matches!(test.as_deref(), None | Some("defined"))
     {
-        return Err(wrong("the tests are `defined`, `startingwith`, `endingwith` and `in`"));
+        return Err(wrong(
+            "unknown test or wrong arguments; the supported tests are `defined`, \
+            `startingwith`, `endingwith` and `in`",
+        ));
     }
     let mut kept = Vec::new();
     for item in run.items(of)?.iter() {

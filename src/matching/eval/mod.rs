@@ -1,9 +1,9 @@
 //! Evaluates expressions and templates within a budget.
 //!
-//! Each step has a cost, and so has each byte and each item that it reads or creates. The cost is
-//! paid before the step. So no evaluation takes more than 64 MiB or 50 ms, regardless of the source
-//! and of the exports. Existing values are never copied. Lists and maps cannot be compared, joined
-//! or created, so none can contain another one many times.
+//! Before a step runs, the budget is charged for the step and for each byte and item that the step
+//! reads or creates. So no evaluation takes more than 64 MiB or 50 ms, whatever the template and
+//! the exports contain. Existing values are never copied. Expressions cannot compare or concatenate
+//! lists and maps, or build them from variables. This rules out exponential growth through nesting.
 
 mod filters;
 pub(crate) mod parse;
@@ -24,10 +24,10 @@ pub(super) const STEP: usize = 32;
 /// The cost of a byte in a search.
 pub(super) const SLOW: usize = 4;
 
-/// The largest result, in bytes, for a field or as JSON.
+/// The maximum size of a field value or of JSON output, in bytes.
 pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
 /// How many bytes each item of a list or map adds to the size of a result. This is approximately
-/// the memory that it needs.
+/// the memory that an item needs.
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the result is larger than 1 MiB";
 
@@ -47,7 +47,7 @@ pub(super) struct Run<'v> {
     named: Vec<(&'v str, Val<'v>)>,
     /// The text that the template has written so far.
     out: String,
-    /// Whether this text is a path.
+    /// Whether `out` is a path.
     path: bool,
 }
 
@@ -62,7 +62,7 @@ impl<'v> Run<'v> {
         Ok(run)
     }
 
-    /// The text of a template. In a path, each inserted value must be a single plain part of it.
+    /// Renders a template. If `path` is set, each inserted value must be a single path segment.
     pub(super) fn text(mut self, parts: &'v [Part], path: bool) -> Result<String, TemplateError> {
         self.path = path;
         self.write(parts)?;
@@ -71,7 +71,7 @@ impl<'v> Run<'v> {
 
     pub(super) fn pay(&mut self, price: usize) -> Result<(), TemplateError> {
         let left = self.left.checked_sub(price);
-        self.left = left.ok_or_else(|| wrong("it needs too much time or memory"))?;
+        self.left = left.ok_or_else(|| wrong("evaluation needs too much time or memory"))?;
         Ok(())
     }
 
@@ -193,7 +193,7 @@ impl<'v> Run<'v> {
         found.ok_or_else(|| TemplateError::Undefined(name.to_owned()))
     }
 
-    /// The value in a map under a name, or in a list at a position.
+    /// Looks up a key in a map, or an index in a list.
     pub(super) fn item(
         &mut self,
         of: &Val<'v>,
@@ -284,7 +284,7 @@ impl<'v> Run<'v> {
         Ok(false)
     }
 
-    /// Creates a text of at most this number of bytes.
+    /// Charges the budget for a text of `bytes` bytes, then creates the text with `make`.
     pub(super) fn made(&mut self, bytes: usize, make: impl FnOnce() -> String) -> Found<'v> {
         self.pay(bytes.saturating_mul(2))?;
         Ok(Val::Made(make().into()))
@@ -344,12 +344,12 @@ pub(super) fn written(value: Scalar<'_>) -> Cow<'_, str> {
     }
 }
 
-/// Whether a text is a single plain part of a path.
+/// Whether a text is a single path segment other than `.` and `..`.
 pub(super) fn is_segment(text: &str) -> bool {
     !matches!(text, "" | "." | "..") && !text.contains(['/', '\0'])
 }
 
-/// Text from another host, shortened for a message with one line.
+/// Text from another host, shortened for a one-line message.
 pub(super) fn short(text: &str) -> String {
     text.chars().take(160).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

@@ -1,8 +1,9 @@
 //! Compiles an expression or a template to the few operations that [`crate::matching::eval`]
 //! supports.
 //!
-//! minijinja's parser reads the text. Language features that rules do not need are errors. So are
-//! unknown names, and texts that are too long or nested too deeply for the stack.
+//! minijinja's parser reads the text. The compiler rejects Jinja features that collect rules do not
+//! need. It also rejects unknown variables, and sources that are too long or could overflow the
+//! stack.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -45,10 +46,10 @@ pub(crate) enum Part {
 pub(crate) struct Loop {
     pub(crate) name: String,
     pub(crate) list: Expr,
-    /// The condition for the items of the loop. `None` means all items.
+    /// The condition that selects the items to loop over. `None` means all items.
     pub(crate) filter: Option<Expr>,
     pub(crate) body: Vec<Part>,
-    /// The content for a loop without items.
+    /// The `else` block, rendered if the loop has no items.
     pub(crate) none: Vec<Part>,
 }
 
@@ -100,7 +101,7 @@ impl Op {
     }
 }
 
-/// Shows names and item access as written. Everything else is put in parentheses.
+/// Shows names and item access as written. Any other expression is shown as `(..)`.
 impl fmt::Display for Expr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -114,7 +115,7 @@ impl fmt::Display for Expr {
     }
 }
 
-/// The parts of a template.
+/// Compiles a template into its parts.
 pub(crate) fn template(source: &str, scope: Scope) -> Result<Vec<Part>, String> {
     measure(source, false)?;
     match parse(source, "", syntax()).map_err(|error| wrong(&error))? {
@@ -123,7 +124,7 @@ pub(crate) fn template(source: &str, scope: Scope) -> Result<Vec<Part>, String> 
     }
 }
 
-/// A single expression.
+/// Compiles a single expression.
 pub(crate) fn expression(source: &str, scope: Scope) -> Result<Expr, String> {
     measure(source, true)?;
     Reader::new(scope).expr(&parse_expr(source).map_err(|error| wrong(&error))?)
@@ -137,7 +138,7 @@ fn syntax() -> SyntaxConfig {
 /// Rejects texts that are too long, before they are parsed.
 fn measure(source: &str, alone: bool) -> Result<(), String> {
     if source.len() > SOURCE_BYTES_MAX {
-        return Err(format!("a template has at most {SOURCE_BYTES_MAX} bytes"));
+        return Err(format!("a template may have at most {SOURCE_BYTES_MAX} bytes"));
     }
     let (mut tokens, mut statements) = (0, 0);
     for token in tokenize(source, alone, syntax()) {
@@ -147,18 +148,18 @@ fn measure(source: &str, alone: bool) -> Result<(), String> {
             _ => tokens += 1,
         }
         if tokens > TOKENS_MAX {
-            return Err(format!("an expression has at most {TOKENS_MAX} tokens"));
+            return Err(format!("an expression may have at most {TOKENS_MAX} tokens"));
         }
     }
     if statements > STATEMENTS_MAX {
-        return Err(format!("a template has at most {STATEMENTS_MAX} statements"));
+        return Err(format!("a template may have at most {STATEMENTS_MAX} statements"));
     }
     Ok(())
 }
 
 fn wrong(error: &Error) -> String {
     let detail = error.detail().map_or_else(|| error.kind().to_string(), short);
-    // Most templates have a single line, so the first line is not named.
+    // Omit the line number for line 1, since most templates have only one line.
     let line = error.line().filter(|line| *line > 1).map(|line| format!(" (template line {line})"));
     match error.kind() {
         ErrorKind::SyntaxError => {
@@ -322,15 +323,15 @@ impl<'s> Reader<'s> {
     }
 }
 
-/// Lists and maps consist only of constants in the source, so none can contain another one many
-/// times.
+/// Converts a literal. List and map literals may contain only constants, so nesting cannot make a
+/// value grow exponentially.
 fn value(expr: &ast::Expr<'_>) -> Result<Value, String> {
     Ok(match expr {
         ast::Expr::Const(of) => match of.value.kind() {
             ValueKind::Bool => Value::Bool(of.value.is_true()),
             ValueKind::String => Value::Str(of.value.as_str().unwrap_or_default().to_owned()),
             _ => {
-                let why = "constants are text, whole numbers, true or false";
+                let why = "a constant must be text, a whole number, true or false";
                 Value::Int(of.value.as_i64().ok_or(why)?)
             }
         },
