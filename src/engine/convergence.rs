@@ -28,7 +28,7 @@ impl ConvergenceTimer {
         if self.converged { None } else { Some(self.idle_since?.after(self.idle_time?)) }
     }
 
-    /// Restarts the waiting time, after a routine check found something to change or failed.
+    /// Restarts the idle period. Called when a routine check failed or changed something.
     pub(super) fn restart(&mut self, now: Timestamp, commands: &mut Vec<Command>) {
         self.idle_since = self.idle_since.map(|_| now);
         if std::mem::take(&mut self.converged) {

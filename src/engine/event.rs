@@ -9,12 +9,12 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 use crate::spec::Fields;
 
-/// A moment, as the time since the agent started.
+/// A point in time, measured from the start of the agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timestamp(pub Duration);
 
 impl Timestamp {
-    /// Adds a duration; a sum that is too large becomes the largest possible moment.
+    /// Adds a duration; on overflow, returns the largest timestamp.
     pub fn after(self, wait: Duration) -> Timestamp {
         Timestamp(self.0.saturating_add(wait))
     }
@@ -24,7 +24,7 @@ impl Timestamp {
 /// the engine ignores events that name an old one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VertexId {
-    /// Kind and name.
+    /// The kind and name of the resource.
     pub resource: ResourceId,
     /// Number of the graph that added this version.
     pub generation: u64,
@@ -46,7 +46,8 @@ pub enum Event {
     /// Replaces the graph.
     Graph(Arc<Graph>),
     /// Answers [`Command::Watch`]. Without an error, the watch is active and reports all later
-    /// events. If it is sent again, the watch was lost (with an error) or replaced (without one).
+    /// events. The agent sends this event again when it loses the watch (with an error) or replaces
+    /// the watch (without an error).
     Watching {
         /// The watched vertex.
         vertex: VertexId,
@@ -56,7 +57,7 @@ pub enum Event {
     /// The watch reported an event for the resource of this vertex.
     Touched(VertexId),
     /// Another program is writing to the managed object or has truncated it. This triggers a
-    /// routine check, which delays convergence only if the check changes something or fails.
+    /// routine check: a run that delays convergence only if it fails or changes something.
     Written(VertexId),
     /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
     Finished {
@@ -91,13 +92,14 @@ pub enum Event {
 pub enum Command {
     /// Watch the resource of this vertex, and answer with [`Event::Watching`].
     Watch(VertexId),
-    /// Remove the watch of this vertex. A run that is under way continues and is still answered.
+    /// Remove the watch of this vertex. A run that is under way continues, and the engine still
+    /// expects its result.
     Unwatch(VertexId),
     /// Run this vertex, and answer with [`Event::Finished`].
     Run {
         /// The vertex to run.
         vertex: VertexId,
-        /// The id for the answer.
+        /// The run id to return in [`Event::Finished`].
         run: RunId,
         /// Whether a predecessor with a notifying edge has changed since the last successful run.
         refresh: bool,

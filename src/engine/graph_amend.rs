@@ -1,12 +1,12 @@
 //! Fast path for a new graph that changes the content of some vertices, but neither the set of
-//! vertices nor their edges. Other graphs take the path in `graph_change`.
+//! vertices nor their edges. The module `graph_change` handles all other graphs.
 
 use super::vertex::VertexState;
 use super::{Command, Engine, State, Timestamp, VertexId};
 use crate::graph::Graph;
 
 impl Engine {
-    /// Returns the slots that `new` changes, or `None` if this path cannot be used.
+    /// Returns the slots that `new` changes, or `None` if the fast path cannot be used.
     pub(super) fn changed_slots(&self, new: &Graph) -> Option<Vec<usize>> {
         let old = self.graph.as_ref()?;
         let alike = old.name == new.name && old.vertices.len() == new.vertices.len();

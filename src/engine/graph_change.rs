@@ -1,4 +1,5 @@
-//! Replaces the running graph. Vertices that are equal in both graphs keep their state and go on.
+//! Replaces the running graph. Vertices that are equal in both graphs keep their state and their
+//! current run.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ impl Engine {
         self.recount_states();
     }
 
-    /// Keeps track of the run of a removed vertex, which keeps its locks and its deadline.
+    /// Records the unfinished run of a removed vertex. The run keeps its locks and its deadline.
     pub(super) fn keep_removed_run(&mut self, slot: &VertexState) {
         let Phase::Running(run) = &slot.phase else { return };
         let resource = &slot.id.resource;
@@ -98,7 +99,8 @@ impl Engine {
             slot.unlink();
         }
         for ((from, to), edge) in &new.edges {
-            // The compiler rejects edges to missing vertices. If there is one, ignore it.
+            // The compiler rejects edges to missing vertices. If such an edge gets here anyway,
+            // ignore it.
             let (from, to) = (self.position_near(from), self.position_near(to));
             let (Some(from), Some(to)) = (from, to) else { continue };
             let notify = edge.notify || self.slots[from].events_are_changes;
@@ -117,7 +119,8 @@ impl Engine {
         self.apply_inherited_refreshes();
     }
 
-    /// Applies refreshes from an earlier engine as soon as the graph has their edges.
+    /// Delivers each refresh inherited from an earlier engine, if the graph has a notifying edge
+    /// from its sender to its receiver.
     fn apply_inherited_refreshes(&mut self) {
         for (from, to) in std::mem::take(&mut self.inherited_refreshes) {
             match self.position(&to).filter(|at| self.notifies(&from, *at)) {

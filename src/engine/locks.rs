@@ -1,8 +1,8 @@
 //! The locks (`sema`) that runs hold, and the queues of vertices that wait for them.
 //!
-//! A run gets all of its locks at once or none of them, and nobody overtakes an earlier vertex that
-//! wants the same lock. This rules out starvation: the vertex that has waited longest waits only
-//! for runs, and runs end.
+//! A run gets all of its locks at once or none of them. No vertex overtakes an earlier vertex that
+//! waits for the same lock. So no vertex starves: the first one in line only has to wait until the
+//! current runs end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,7 +90,7 @@ impl Locks {
         });
     }
 
-    /// The first slots in the queue of a lock, as many as there are free places.
+    /// The first n slots in the queue of a lock that can admit n more runs.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

@@ -39,7 +39,7 @@ pub use self::view::{Attempt, Blockage, Failure, State, Summary, VertexView};
 use crate::graph::{Graph, Vertex};
 use crate::ident::ResourceId;
 
-/// Whether runs may start, and how far a shutdown has come.
+/// Whether runs may start, and the progress of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// Runs start as soon as they are ready.
@@ -57,7 +57,7 @@ enum Mode {
 pub struct Engine {
     /// The running graph; `None` before the first one.
     graph: Option<Arc<Graph>>,
-    /// The state of each vertex, sorted by resource id.
+    /// One slot per vertex, holding its state. The slots are sorted by resource id.
     slots: Vec<VertexState>,
     /// The slot that the last lookup found. Most lookups ask for the same slot or the next one.
     last_found: usize,
@@ -120,12 +120,12 @@ impl Engine {
     }
 
     /// Takes over unhandled refreshes of an earlier engine, as pairs of sender and receiver. Each
-    /// is applied as soon as a graph has its edge.
+    /// refresh is delivered as soon as the graph has a notifying edge between its two resources.
     pub fn inherit_refreshes(&mut self, refreshes: Vec<(ResourceId, ResourceId)>) {
         self.inherited_refreshes.extend(refreshes);
     }
 
-    /// Drops the refreshes of an earlier engine that no graph had an edge for.
+    /// Drops the inherited refreshes that are still waiting for a graph with a matching edge.
     pub fn drop_inherited_refreshes(&mut self) {
         self.inherited_refreshes.clear();
     }
@@ -141,7 +141,8 @@ impl Engine {
         self.slots.iter().flat_map(of).chain(self.inherited_refreshes.iter().cloned()).collect()
     }
 
-    /// Handles one event and returns the resulting commands, to be carried out in this order.
+    /// Handles one event and returns the resulting commands, which the agent must carry out in
+    /// order.
     pub fn step(&mut self, now: Timestamp, event: Event) -> Vec<Command> {
         match event {
             Event::Graph(graph) => self.replace_graph(now, graph),
@@ -266,8 +267,7 @@ impl Engine {
         }
     }
 
-    /// Adds a slot to the queues where it belongs and removes it from the others: slots that can
-    /// start, slots that wait for locks, and timers.
+    /// Updates the entries of a slot in the set of ready slots, the lock queues and the timers.
     fn update_queues(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         if !slot.is_ready() {
@@ -298,7 +298,7 @@ impl Engine {
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // A starting run occupies the lock as it leaves the queue, so no other slot can overtake.
+        // `take` acquires the locks and leaves their queues in one step, so no slot can overtake.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {
@@ -325,8 +325,9 @@ impl Engine {
         self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
-    /// Whether there is no work left: nothing is pending or running, and no limited retry is due.
-    /// Blocked vertices, vertices that are retried forever and routine checks do not count as work.
+    /// Whether there is no work left: nothing is pending or running, and no vertex with a retry
+    /// limit waits for a retry. Blocked vertices, vertices that are retried forever and routine
+    /// checks do not count as work.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
         busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0

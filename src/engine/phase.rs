@@ -6,9 +6,10 @@ use super::{RunId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) id: RunId,
-    /// Event count at the start. The run can miss later events.
+    /// How many reasons to run the vertex had counted when this run started. A later reason needs
+    /// another run.
     pub(super) covered_reasons: u64,
-    /// The run was started by a change that has not been passed on yet.
+    /// When the run started, the successors had not yet been notified of an earlier change.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

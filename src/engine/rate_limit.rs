@@ -31,7 +31,7 @@ impl TokenBucket {
         there
     }
 
-    /// Takes a token, in advance if none is available.
+    /// Takes a token even if the bucket is empty, which delays the next token.
     pub(super) fn take_in_advance(&mut self, now: Timestamp) {
         self.full_at = self.full_at.max(now).after(self.limit.every);
     }

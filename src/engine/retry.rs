@@ -1,4 +1,4 @@
-//! Retries of failed runs. A new reason to run resets their count.
+//! Retries of failed runs. A new reason to run, such as a watch event, resets the retry count.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::spec::{Meta, Retry};
 /// The shortest delay if `delay` is not set or if retries are unlimited.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 
-/// The longest delay that doubling leads to.
+/// The upper limit of the exponential backoff.
 const MAX_DELAY: Duration = Duration::from_secs(60);
 
 /// The number of retries in a row, and the time of the next one.
@@ -19,7 +19,7 @@ pub(super) struct Retries {
 }
 
 impl Retries {
-    /// Schedules a retry after a failed run, if one is left.
+    /// Schedules a retry after a failed run, unless the retries are used up.
     pub(super) fn schedule_next(&mut self, meta: &Meta, now: Timestamp) {
         if self.left(meta) != Some(0) {
             self.used = self.used.saturating_add(1);
@@ -36,8 +36,8 @@ impl Retries {
     }
 }
 
-/// Returns the delay before the `nth` retry in a row. A configured delay is used as it is. Without
-/// one, or with unlimited retries, the delay doubles each time.
+/// Returns the delay before the `nth` retry in a row. The delay is constant if `delay` is set and
+/// the retries are limited. Otherwise it doubles with each retry.
 fn delay_before(meta: &Meta, nth: u32) -> Duration {
     if meta.retry != Retry::Forever && !meta.delay.is_zero() {
         return meta.delay;
@@ -68,6 +68,6 @@ mod tests {
         assert_eq!(waits(Retry::Forever, 0), [1, 2, 4, 32, 60, 60]);
         assert_eq!(waits(Retry::Forever, 10), [1, 2, 4, 32, 60, 60]);
         assert_eq!(waits(Retry::Forever, 3_000), [3, 6, 12, 60, 60, 60]);
-        assert_eq!(waits(Retry::Forever, 90_000), [90; 6], "never shorter than what was set");
+        assert_eq!(waits(Retry::Forever, 90_000), [90; 6], "never below the configured delay");
     }
 }

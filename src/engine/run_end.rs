@@ -53,7 +53,8 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The event was not just an echo of the previous run, so it costs a token after all.
+            // The triggering event cost no token, because the previous run seemed to have caused
+            // it. This run shows that it had another cause, so charge the token now.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -77,8 +78,8 @@ impl Engine {
         slot.refreshes.retain(|_, event| *event > ended.covered_reasons);
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
-        // Changes made by this run will come back as an event of its own watch. With `poll` there
-        // is no watch. A run that was triggered by an echo does not expect another one.
+        // The watch will report the changes of this run as an event, called an echo. Expect no echo
+        // with `poll`, which has no watch, or if an echo triggered this run.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));
@@ -125,8 +126,8 @@ impl Engine {
     }
 
     /// Handles the end of a run whose vertex has left the graph; returns `false` for other runs.
-    /// Its result is ignored. If it changed something, the next successful run of the same resource
-    /// notifies the successors.
+    /// The result of the run is discarded. But if the run changed something, the next successful
+    /// run of the same resource notifies the successors.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {
@@ -179,8 +180,8 @@ impl Engine {
             .collect()
     }
 
-    /// Notifies the successors of a successful run: sends refreshes along notifying edges, and runs
-    /// failed successors again.
+    /// After a successful run, notifies the successors of its vertex: sends refreshes along
+    /// notifying edges, and runs failed successors again.
     fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
         if !changed && !recovered {
             return;

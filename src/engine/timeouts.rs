@@ -1,4 +1,4 @@
-//! Handles timers (deadlines, retries, polls, tokens), the revival of failed vertices, and
+//! Handles timers (deadlines, retries, polls, tokens), requests to rerun failed vertices, and
 //! shutdown.
 
 use super::phase::Phase;
@@ -33,7 +33,8 @@ impl Engine {
             slot.trigger_recorded_event(now);
         }
         if slot.retries.next.take_if(|at| come(*at)).is_some() {
-            // A retry is not a new reason to run, so it does not reset the count.
+            // A retry is not a new reason to run, so keep the retry count, which `add_reason`
+            // resets.
             let used = slot.retries.used;
             slot.add_reason();
             slot.retries.used = used;

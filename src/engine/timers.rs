@@ -11,7 +11,7 @@ pub(super) struct Timers {
     slots: BTreeSet<(Timestamp, usize)>,
     /// Deadlines of runs whose vertices left the graph.
     removed_runs: BTreeSet<(Timestamp, ResourceId)>,
-    /// The requested wake-up time, until it comes.
+    /// The requested wake-up time; `None` once the wake-up has arrived.
     requested: Option<Timestamp>,
 }
 
@@ -66,7 +66,8 @@ impl Timers {
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)
     }
 
-    /// Returns the earliest of all timers and of `other`, unless it was requested already.
+    /// Returns the earliest time among the timers and `other`, or `None` if a wake-up is already
+    /// requested for that time.
     pub(super) fn next_wake_up(&mut self, other: Option<Timestamp>) -> Option<Timestamp> {
         let slot = self.slots.first().map(|(due, _)| *due);
         let gone = self.removed_runs.first().map(|(due, _)| *due);

@@ -1,5 +1,5 @@
-//! The state that the engine keeps for one vertex. Of its predecessors, a vertex knows only how
-//! many are unfinished and how many failed.
+//! The state that the engine keeps for one vertex. A vertex does not store the states of its
+//! predecessors; it only counts the unfinished and the failed ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 use crate::spec::{Fields, Meta, Retry};
 
-/// After this many equal failures in a row, further failures are expected and do not delay
-/// convergence.
+/// After this many consecutive failures with the same error, further failures are expected and do
+/// not delay convergence.
 pub(super) const EXPECTED_AFTER: u8 = 3;
 
 /// The state of a watch.
@@ -51,7 +51,7 @@ pub(super) struct VertexState {
     pub(super) sent: Fields,
     pub(super) watch: Watch,
     pub(super) phase: Phase,
-    /// Waits for a run of an earlier version of the same resource.
+    /// The vertex must wait, because an earlier version of its resource is still running.
     pub(super) awaits_old_run: bool,
     /// Number of reasons to run so far. This is a counter, because a flag would lose a reason that
     /// arrives during a run.
@@ -61,11 +61,11 @@ pub(super) struct VertexState {
     /// Refreshes that no successful run has handled, by the resource that changed. Each entry holds
     /// the value of `reasons` when the refresh arrived.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
-    /// A change that the successors have not been notified of.
+    /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
-    /// The tokens for events, if their rate is limited.
+    /// The token bucket that limits how often events trigger runs, if `limit` is set.
     pub(super) bucket: Option<Box<TokenBucket>>,
-    /// An event is waiting for a token. Never set while there is another reason to run.
+    /// The rate limit is delaying an event. Never set while there is another reason to run.
     pub(super) awaits_token: bool,
     /// The next event is probably an echo, which means that the last run caused it. An echo needs
     /// no token.
@@ -75,7 +75,7 @@ pub(super) struct VertexState {
     /// The next poll, if the resource is polled.
     pub(super) poll: Option<Timestamp>,
     pub(super) retries: Retries,
-    /// The time of this vertex in [`super::timers::Timers`].
+    /// When the timer of this vertex expires, as registered in [`super::timers::Timers`].
     pub(super) timer: Option<Timestamp>,
     /// The ticket of this vertex in the queues for locks.
     pub(super) ticket: Option<Ticket>,
@@ -89,12 +89,12 @@ pub(super) struct VertexState {
     /// successful run triggers failed successors again.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
-    /// Number of equal failures in a row.
+    /// Number of consecutive failures with the same error.
     pub(super) equal_failures: u8,
     pub(super) state: State,
     /// When the vertex entered this state.
     pub(super) since: Timestamp,
-    /// Position in the order of the edges: higher than that of every predecessor.
+    /// The topological rank, which is higher than the rank of every predecessor.
     pub(super) rank: usize,
     pub(super) successors: Vec<Successor>,
     pub(super) predecessors: Vec<usize>,
@@ -160,7 +160,7 @@ impl VertexState {
         self.pending_change = old.has_pending_change();
     }
 
-    /// The resources whose refresh came after the latest run had started.
+    /// The resources that sent this vertex a refresh after the latest run had started.
     pub(super) fn unhandled_refreshes(&self) -> impl Iterator<Item = &ResourceId> {
         let begun = self.reasons_at_latest_run();
         self.refreshes.iter().filter(move |(_, event)| **event > begun).map(|(from, _)| from)
@@ -187,12 +187,12 @@ impl VertexState {
         self.covered_reasons > 0 || matches!(self.phase, Phase::Running(_))
     }
 
-    /// Whether there is a reason to run that no finished run has covered.
+    /// Whether there is a reason to run that arrived after the last finished run had started.
     pub(super) fn is_dirty(&self) -> bool {
         self.reasons != self.covered_reasons
     }
 
-    /// Whether the vertex will run as soon as nothing blocks it. It may still need a token.
+    /// Whether the vertex will run as soon as nothing blocks it. The rate limit may still delay it.
     fn wants_to_run(&self) -> bool {
         self.is_dirty() || self.awaits_token
     }
@@ -218,7 +218,7 @@ impl VertexState {
         }
     }
 
-    /// Triggers a routine check.
+    /// Triggers a routine check: a run, such as a poll, that is expected to change nothing.
     pub(super) fn start_routine_check(&mut self, now: Timestamp) {
         let rests = matches!(self.state, State::Ok | State::WouldChange) && !self.wants_to_run();
         let rests = rests || self.keeps_failing();
@@ -245,13 +245,13 @@ impl VertexState {
         self.routine_check && matches!(self.derive(), State::Pending | State::Running)
     }
 
-    /// Records an event. It triggers a run as soon as there is a token for it.
+    /// Records an event. It triggers a run as soon as the rate limit allows.
     fn record_event(&mut self, now: Timestamp) {
         self.pending_change |= self.events_are_changes;
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Only the end of the run shows whether this event is its echo.
+            // Postpone the event: only the run's result shows whether the run itself caused it.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
@@ -261,7 +261,8 @@ impl VertexState {
         }
     }
 
-    /// Triggers a run for a recorded event, if there is a token or the event is an echo.
+    /// Triggers a run for a recorded event, if the rate limit allows it or the previous run
+    /// probably caused the event.
     pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
         if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
@@ -271,7 +272,7 @@ impl VertexState {
         }
     }
 
-    /// Starts a run, which covers all reasons so far.
+    /// Starts a run, which handles all reasons to run that have arrived so far.
     pub(super) fn start_run(&mut self, id: RunId, now: Timestamp) {
         self.ticket = None;
         self.phase = Phase::Running(Box::new(Run {
@@ -286,7 +287,7 @@ impl VertexState {
         }));
     }
 
-    /// Returns the next time at which this vertex needs attention.
+    /// Returns when the next deadline, rate limit token, poll or retry of this vertex is due.
     pub(super) fn next_timer(&self) -> Option<Timestamp> {
         let run = match &self.phase {
             Phase::Running(run) => run.deadline.filter(|_| !run.cancelled),
@@ -353,8 +354,8 @@ impl VertexState {
         }
     }
 
-    /// Why the vertex failed. An error of the watch comes first, since without a watch the vertex
-    /// does not run again.
+    /// Why the vertex failed. A watch error takes precedence over a run error, since without a
+    /// watch the vertex does not run again.
     pub(super) fn error(&self) -> Option<&str> {
         match (&self.watch, &self.last) {
             (Watch::Broken(error), _) | (_, Some(Err(error))) => Some(error),

@@ -11,7 +11,8 @@ use crate::kind::Outcome;
 /// The state of a vertex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum State {
-    /// Waits to run: for its watch, its predecessors, a lock, a token or the end of a pause.
+    /// The vertex is waiting for its watch, its predecessors, a lock, its rate limit or the end of
+    /// a pause.
     Pending,
     /// A run is under way.
     Running,
@@ -21,7 +22,7 @@ pub enum State {
     WouldChange,
     /// The last run failed, or the watch could not be set up.
     Failed,
-    /// Has to run, but a direct predecessor has failed or is blocked.
+    /// The vertex needs a run, but a direct predecessor has failed or is blocked.
     Blocked,
 }
 
@@ -92,13 +93,13 @@ impl Tally {
 pub struct VertexView<'a> {
     /// Resource and generation.
     pub id: &'a VertexId,
-    /// Its state.
+    /// The state of the vertex.
     pub state: State,
-    /// Why it failed; `None` in every other state.
+    /// The error message; `None` unless the state is [`State::Failed`].
     pub error: Option<&'a str>,
-    /// The outcome of its last run; `None` if that run failed.
+    /// The outcome of the vertex's last run; `None` if that run failed.
     pub outcome: Option<&'a Outcome>,
-    /// When it entered its state.
+    /// When the vertex entered its current state.
     pub since: Timestamp,
     /// Direct predecessors that failed or are blocked, sorted by id. Empty unless this vertex is
     /// blocked.
@@ -110,7 +111,7 @@ pub struct VertexView<'a> {
 /// The next retry of a failed vertex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// When it starts.
+    /// When the retry starts.
     pub at: Timestamp,
     /// How many retries are left, including this one; `None` if they are unlimited.
     pub left: Option<u32>,
@@ -119,22 +120,22 @@ pub struct Attempt {
 /// A vertex that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Its resource.
+    /// The kind and name of the resource.
     pub id: ResourceId,
-    /// Why it failed.
+    /// The error message.
     pub error: String,
 }
 
 /// A vertex that cannot run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blockage {
-    /// Its resource.
+    /// The kind and name of the resource.
     pub id: ResourceId,
-    /// Its direct predecessors that failed or are blocked; never empty.
+    /// The direct predecessors that failed or are blocked; never empty.
     pub by: Vec<ResourceId>,
 }
 
-/// Numbers of vertices by state, with the names of those that need attention.
+/// Numbers of vertices by state, with the names of the failed and blocked vertices.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// Vertices that have to run and are not blocked.
@@ -143,7 +144,7 @@ pub struct Summary {
     pub running: usize,
     /// Vertices that are in the desired state.
     pub ok: usize,
-    /// Vertices that need a change but may not make it (`noop`).
+    /// Vertices that need a change but are left unchanged because of `noop`.
     pub would_change: usize,
     /// Vertices that failed, sorted by id.
     pub failed: Vec<Failure>,

@@ -1,5 +1,5 @@
 //! Checks of the reference model: they compare each command, and the state after each step, with
-//! what the model expects.
+//! the model's prediction.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::kind::Outcome;
 use crate::spec::{Fields, Receive, Semaphore};
 
 impl Model {
-    /// Checks a command, except for those about time.
+    /// Checks a command. `Converged` and `WakeAt` are left to `check_timers`.
     pub(super) fn check_command(
         &mut self,
         command: Command,
@@ -18,12 +18,12 @@ impl Model {
     ) -> CheckResult {
         match command {
             Command::Unwatch(vertex) => {
-                ensure!(expected.unwatch.remove(&vertex), "{vertex} was not to be unwatched");
+                ensure!(expected.unwatch.remove(&vertex), "unexpected Unwatch for {vertex}");
             }
             Command::Watch(vertex) => {
-                ensure!(expected.watch.remove(&vertex.resource), "{vertex} was not to be watched");
-                ensure!(self.ever.insert(vertex.clone()), "{vertex} was there before");
-                let life = self.vertices.get_mut(&vertex.resource).expect("it was foreseen");
+                ensure!(expected.watch.remove(&vertex.resource), "unexpected Watch for {vertex}");
+                ensure!(self.ever.insert(vertex.clone()), "the id {vertex} was reused");
+                let life = self.vertices.get_mut(&vertex.resource).expect("in the model");
                 life.vertex = vertex;
             }
             Command::Run { vertex, run, refresh, received } => {
@@ -31,11 +31,15 @@ impl Model {
             }
             Command::Cancel { vertex, run } => {
                 let known = expected.cancel.remove(&(vertex, run));
-                ensure!(known, "{run:?} was not to be cancelled");
+                ensure!(known, "unexpected Cancel for {run:?}");
             }
             Command::Stopped => {
-                ensure!(self.stopping, "stopped unasked");
-                ensure!(self.open_runs.is_empty(), "stopped while {} run", self.open_runs.len());
+                ensure!(self.stopping, "stopped without a Stop event");
+                ensure!(
+                    self.open_runs.is_empty(),
+                    "{} runs outlive the stop",
+                    self.open_runs.len()
+                );
                 self.stops += 1;
             }
             Command::Converged(_) | Command::WakeAt(_) => {}
@@ -71,8 +75,8 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock of this vertex that has no free place. Waiting vertices that `before` selects
-    /// count as holders.
+    /// Returns a lock of this vertex that cannot admit another run. Waiting vertices that `before`
+    /// selects count as holders.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -93,7 +97,7 @@ impl Model {
             return Some("its watch is not armed".into());
         }
         if !life.is_dirty() {
-            return Some("there is no reason".into());
+            return Some("nothing triggered it".into());
         }
         if self.open_runs.iter().any(|open_run| open_run.vertex.resource == *id) {
             return Some("another run of it is under way".into());
@@ -180,17 +184,21 @@ impl Model {
         }
         let summary = self.engine.summary();
         let count = |state| states.values().filter(|of| **of == state).count();
-        ensure!(summary.running == self.open_runs.len(), "{} run", summary.running);
+        ensure!(
+            summary.running == self.open_runs.len(),
+            "wrong count: {} running",
+            summary.running
+        );
         ensure!(summary.pending == count(State::Pending), "{} pending", summary.pending);
         ensure!(summary.ok == count(State::Ok), "{} ok", summary.ok);
         let listed = (summary.would_change, summary.failed.len(), summary.blocked.len());
         let counted = (State::WouldChange, State::Failed, State::Blocked);
         let counted = (count(counted.0), count(counted.1), count(counted.2));
-        ensure!(listed == counted, "{listed:?} are not {counted:?}");
+        ensure!(listed == counted, "the summary counts {listed:?}, expected {counted:?}");
         Ok(())
     }
 
-    /// Whether nothing is pending or running, and no limited retry is due.
+    /// Whether nothing is pending or running, and no vertex with a retry limit waits for a retry.
     pub(super) fn is_quiet(&self) -> bool {
         let busy = |(id, state): (&ResourceId, State)| {
             matches!(state, State::Pending | State::Running)
@@ -224,7 +232,7 @@ impl Model {
         let asked = self.stops > 0 || next.is_none() || self.wake == next;
         ensure!(asked, "{next:?} is due, but {:?} was asked for", self.wake);
         let expected: &[bool] = if self.converged == before { &[] } else { &[self.converged] };
-        ensure!(reported == expected, "converged: {reported:?} said, {expected:?} expected");
+        ensure!(reported == expected, "converged: got {reported:?}, expected {expected:?}");
         ensure!(self.engine.is_converged() == self.converged, "converged: {before}");
         Ok(())
     }

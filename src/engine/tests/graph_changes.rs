@@ -100,7 +100,7 @@ fn changed_edges_apply_immediately() {
     world.fails("a");
     world.commands();
     world.graph("a b");
-    assert_eq!(world.commands(), "run:b", "nobody blocks it any more");
+    assert_eq!(world.commands(), "run:b", "a no longer blocks b");
     world.unchanged("b");
     world.graph("a b a>b");
     assert_eq!(world.commands(), "", "b stays in its desired state");
@@ -118,7 +118,8 @@ fn new_notifying_edge_sends_no_refresh() {
     assert_eq!(world.commands(), "run:a refresh:b");
 }
 
-/// One change unblocks z and puts it before b. In between, b must not count as blocked by z.
+/// A single graph change unblocks z and makes z a predecessor of b. At no point during that step
+/// may b count as blocked by z.
 #[test]
 fn vertex_state_is_updated_after_its_predecessors() {
     let mut world = TestEngine::new();

@@ -30,7 +30,7 @@ fn failed_run_retries_with_configured_count_and_delay() {
     assert_eq!(attempt(&world), Some(Attempt { at: at(10_000), left: Some(1) }));
     world.pass(5_000);
     world.fails("a");
-    assert_eq!(attempt(&world), None, "it has failed for good");
+    assert_eq!(attempt(&world), None, "no retries are left");
     world.pass(60_000);
     assert_eq!(world.commands(), "run:a");
 }
@@ -122,7 +122,7 @@ fn retry_survives_pause_and_graph_change_but_not_stop() {
     world.graph("a@retry/1,delay/500");
     world.fails("a");
     world.graph("a@retry/1,delay/500 b");
-    assert_eq!(attempt(&world).unwrap().at, at(500), "a kept vertex keeps its wait");
+    assert_eq!(attempt(&world).unwrap().at, at(500), "the retry time is unchanged");
     world.unchanged("b");
     world.commands();
     world.send(Event::Stop);
@@ -206,7 +206,7 @@ fn events_caused_by_a_run_itself_need_no_token() {
     assert_eq!(healed, 5);
 }
 
-/// An event that only looks like an echo needs a token after all.
+/// An external event costs a token, even if the engine first assumed that a run had caused it.
 #[test]
 fn foreign_event_mistaken_for_an_echo_costs_a_token() {
     let mut world = TestEngine::settled("a@limit/5000/4");
@@ -256,7 +256,7 @@ fn polls_delay_convergence_only_if_they_change_something() {
     world.pass(500);
     assert!(world.engine.is_converged(), "two polls do not delay convergence");
     world.changed("a");
-    assert!(!world.engine.is_converged(), "it found something to do");
+    assert!(!world.engine.is_converged(), "the poll changed the resource");
     world.pass(500);
     world.unchanged("a");
     world.pass(500);
@@ -311,7 +311,7 @@ fn lock_limits_runs_and_serves_them_in_order() {
     assert_eq!(world.states(), "a:running b:running c:pending d:pending e:running");
     world.touch("a");
     world.unchanged("a");
-    assert_eq!(world.commands(), "run:c", "a wants it again, but d asked first");
+    assert_eq!(world.commands(), "run:c", "a queues for the lock behind c and d");
     world.unchanged("b");
     assert_eq!(world.commands(), "run:d");
     world.fails("c");
@@ -369,7 +369,7 @@ fn run_fails_after_its_timeout_whatever_its_result() {
     assert_eq!(world.commands(), "cancel:a");
     world.pass(1_000);
     world.send(Event::Hurry);
-    assert_eq!(world.commands(), "", "it knows");
+    assert_eq!(world.commands(), "", "the run is already cancelled");
     world.changed("a");
     assert_eq!(world.engine.summary().failed[0].error, "no result within 250 ms");
 }

@@ -29,7 +29,7 @@ pub(super) type CheckResult = Result<(), String>;
 /// The state of each vertex.
 pub(super) type States<'a> = BTreeMap<&'a ResourceId, State>;
 
-/// A run under way, as its vertex sees it.
+/// A run under way, as recorded in its vertex.
 struct Running {
     run: RunId,
     started: u64,
@@ -81,8 +81,8 @@ impl Tokens {
     }
 }
 
-/// One version of a resource. Numbers are times of the model's clock, which advances with each
-/// event.
+/// One version of a resource. The `u64` fields are readings of the model's clock, which advances
+/// with each event.
 pub(super) struct ModelVertex {
     pub(super) vertex: VertexId,
     pub(super) spec: Vertex,
@@ -95,12 +95,13 @@ pub(super) struct ModelVertex {
     pending_change: bool,
     was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
-    /// Number of equal failures in a row.
+    /// Number of consecutive failures with the same error.
     equal_failures: u32,
     pub(super) touched: u64,
     pub(super) started: u64,
     tokens: Option<Tokens>,
-    /// An event is waiting, possibly with the time of its token.
+    /// `Some` while the rate limit delays an event. The inner value is the time of the next token,
+    /// if known.
     pub(super) awaits_token: Option<Option<Timestamp>>,
     expects_echo: bool,
     next_from_echo: bool,
@@ -234,7 +235,7 @@ pub(super) struct Model {
     pub(super) clock: u64,
     pub(super) graph: Option<Arc<Graph>>,
     pub(super) vertices: BTreeMap<ResourceId, ModelVertex>,
-    /// Runs without an answer, in the order of their start.
+    /// The unfinished runs, oldest first.
     pub(super) open_runs: Vec<ModelRun>,
     /// Every vertex that ever existed.
     pub(super) ever: BTreeSet<VertexId>,
@@ -435,7 +436,8 @@ impl Model {
         self.graph = Some(graph.clone());
     }
 
-    /// Creates the state of a new vertex. The command to watch it will show its generation.
+    /// Creates the state of a new vertex. Its generation is filled in later, from the engine's
+    /// `Watch` command.
     fn new_vertex(&self, id: &ResourceId, spec: &Vertex) -> ModelVertex {
         ModelVertex {
             vertex: VertexId { resource: id.clone(), generation: 0 },
@@ -490,7 +492,8 @@ impl Model {
             (open_run.is_some(), open_run.is_some_and(|open_run| open_run.timed_out));
         let (clock, now) = (self.clock, self.now);
         if self.vertex_mut(vertex).is_none() {
-            // The vertex has left the graph. The next version of the resource reports its change.
+            // The vertex has left the graph. If the run changed something, the next version of the
+            // resource notifies the successors.
             let successor = self.vertices.get_mut(&vertex.resource).filter(|_| is_this);
             if let (Some(successor), Ok(Outcome::Changed(_))) = (successor, &result) {
                 successor.pending_change = true;

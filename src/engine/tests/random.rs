@@ -16,14 +16,15 @@ use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
 
 /// All vertices. An edge always leads to a later name.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-/// The indexes of the vertex with `noop` and of the one whose events count as changes.
+/// The index of the vertex that has `noop`. `TICKS` is the index of the vertex whose events count
+/// as changes.
 const NOOP: usize = 2;
 const TICKS: usize = 1;
 
 /// Number of versions of a vertex. Each has its own meta parameters.
 const VERSIONS: usize = 5;
 
-/// Number of steps in a schedule, without those at its end.
+/// Number of steps in a schedule, not counting the steps of `finish_schedule`.
 const STEPS: usize = 100;
 
 /// The end of a run.
@@ -41,7 +42,7 @@ enum End {
 enum Op {
     /// A new random graph.
     Graph(u64),
-    /// A graph with one difference.
+    /// The current graph with one vertex or edge changed.
     Change(u64),
     SameGraph,
     Arm(usize),
@@ -350,7 +351,7 @@ impl Schedule {
             } else if self.model.converged || polls && self.model.is_quiet() {
                 return Ok(());
             } else {
-                let wake = self.model.wake.ok_or("it waits for nothing and is not converged")?;
+                let wake = self.model.wake.ok_or("not converged, but no wake-up requested")?;
                 self.model.now = self.model.now.max(wake);
                 self.send(Event::Due)?;
             }
@@ -422,7 +423,7 @@ impl Drop for SeedOnPanic {
 fn schedules() -> std::ops::Range<u64> {
     let asked = |name| {
         let text = std::env::var(name).ok()?;
-        Some(text.parse::<u64>().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
+        Some(text.parse::<u64>().unwrap_or_else(|_| panic!("{name}: {text} is not a number")))
     };
     match asked("QUORATE_SCHEDULE") {
         Some(seed) => seed..seed + 1,
@@ -430,8 +431,8 @@ fn schedules() -> std::ops::Range<u64> {
     }
 }
 
-/// The vertices wait for locks, timeouts, tokens, retries and values in random combinations, which
-/// only the model can check.
+/// Compares the engine with the model on random combinations of locks, timeouts, rate limits,
+/// retries and sent values.
 #[test]
 fn random_schedules_match_the_model() {
     for seed in schedules() {

@@ -45,7 +45,7 @@ fn vertex_without_a_watch_counts_as_failed() {
     assert_eq!(world.states(), "a:failed b:ok");
     world.commands();
     world.watching("a", None);
-    assert_eq!(world.commands(), "run:a", "the gap may have hidden an event");
+    assert_eq!(world.commands(), "run:a", "the lost watch may have missed an event");
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn event_during_a_run_triggers_another_run() {
     world.touch("a");
     world.commands();
     world.unchanged("a");
-    assert_eq!(world.commands(), "run:a", "once for both, and b waits");
+    assert_eq!(world.commands(), "run:a", "one run handles both events, and b waits");
     world.unchanged("a");
     assert_eq!(world.commands(), "run:b");
 }
@@ -156,7 +156,7 @@ fn run_is_repeated_if_its_predecessor_changed_meanwhile() {
     world.fails("b");
     assert_eq!(world.commands(), "run:b");
     world.fails("b");
-    assert_eq!(world.commands(), "", "but only once");
+    assert_eq!(world.commands(), "", "b is rerun only once");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn refresh_is_kept_until_a_run_succeeds() {
     world.touch("a");
     world.changed("a");
     world.fails("b");
-    assert_eq!(world.commands(), "run:a refresh:b", "it is not tried again by itself");
+    assert_eq!(world.commands(), "run:a refresh:b", "b is not retried automatically");
     world.touch("b");
     world.unchanged("b");
     assert_eq!(world.commands(), "refresh:b");
@@ -215,7 +215,7 @@ fn noop_vertex_unblocks_successors_but_sends_no_refresh() {
     assert!(world.engine.summary().is_clean());
     world.touch("a");
     world.changed("a");
-    assert_eq!(world.commands(), "run:a", "even if it claims a change");
+    assert_eq!(world.commands(), "run:a", "no refresh, even if a reports a change");
 }
 
 #[test]

@@ -60,13 +60,13 @@ pub(super) fn receive(graph: &mut Graph, from: &str, to: &str) {
     receiver.receives.insert("in".to_owned(), receive);
 }
 
-/// A number as sent fields.
+/// Builds the fields that a run sends, with `number` under the key `out`.
 pub(super) fn sent(number: i64) -> Fields {
     Fields::from([("out".to_owned(), Value::Int(number))])
 }
 
-/// Reads a graph from words:
-/// - `a` is a vertex, and `a=2` is one with other fields.
+/// Parses a graph from space-separated items:
+/// - `a` is a vertex, and `a=2` is the same vertex with changed fields.
 /// - `a!` has `noop`, and the events of `a*` count as changes.
 /// - `a>b` is an edge, and `a>>b` is one that notifies.
 /// - `b<a` makes b receive a value from a.
@@ -130,7 +130,7 @@ pub(super) struct TestEngine {
     pub(super) watches_answered: bool,
     /// The newest version of each resource that was watched.
     pub(super) watched: BTreeMap<String, VertexId>,
-    /// Runs without an answer, by the name of the resource.
+    /// The unfinished runs, by the name of the resource.
     pub(super) runs: BTreeMap<String, (VertexId, RunId)>,
     /// The commands that no assertion has taken yet, in short form.
     recorded: Vec<String>,
@@ -197,7 +197,7 @@ impl TestEngine {
     }
 
     fn end(&mut self, name: &str, result: Result<Outcome, String>, sent: Fields) {
-        let (vertex, run) = self.runs.remove(name).unwrap_or_else(|| panic!("{name} runs"));
+        let (vertex, run) = self.runs.remove(name).unwrap_or_else(|| panic!("{name} is idle"));
         self.send(Event::Finished { vertex, run, result, sent });
     }
 
@@ -235,12 +235,12 @@ impl TestEngine {
         self.send(Event::Due);
     }
 
-    /// Takes the recorded commands, without those about time.
+    /// Clears the recorded commands and returns all except `WakeAt` and `Converged`.
     pub(super) fn commands(&mut self) -> String {
         self.take(|word| !is_about_time(word))
     }
 
-    /// Takes the recorded commands about time.
+    /// Clears the recorded commands and returns only `WakeAt` and `Converged`.
     pub(super) fn timer_commands(&mut self) -> String {
         self.take(is_about_time)
     }
