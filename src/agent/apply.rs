@@ -1,5 +1,5 @@
-//! Applies changes of the graph file, of the exports of all hosts, and of the labels and policy
-//! that an operator sets.
+//! Updates the running graph when one of its inputs changes: the graph file, the exports of any
+//! host, or the labels and policy that an operator sets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // Keep the error: it belongs to a rejected text that is newer than this program.
+            // Keep the error. Only the previous program compiled; the newest version of the graph
+            // file is still rejected.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -40,14 +41,15 @@ impl Agent {
     }
 
     /// Whether this host still has to learn which deploy it runs. Meanwhile it must not publish,
-    /// because an empty list would withdraw the exports of its last run.
+    /// because an empty list would withdraw the exports that it published before the agent
+    /// restarted.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
         is_undecided && self.executor.running.generation == 0
     }
 
-    /// Applies a deploy. If it cannot be used, the previous one stays active and continues to
-    /// follow the exports of other hosts.
+    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active and continues
+    /// to follow the exports of other hosts.
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
@@ -80,7 +82,7 @@ impl Agent {
     async fn compile(&mut self) -> Result<(), Vec<Diagnostic>> {
         let is_new = !self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         if is_new {
-            // The program's selections determine which exports have to be known.
+            // The collect rules of the new program determine which exports this host follows.
             self.exchange.follow(self.graph_file.program());
         }
         let view = self.exchange.known_exports();
@@ -108,7 +110,8 @@ impl Agent {
         // The engine must not converge while it expects further changes of the graph.
         self.report_completeness().await;
         if !is_amended {
-            // Stop publishing from the old list: it may reveal fields that must now be sealed.
+            // Do not publish the waiting exports of the old graph: they may reveal fields that must
+            // now be sealed.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -180,7 +183,7 @@ impl Agent {
         }
         let failing = self.graph_file.error.take();
         // If the rules have changed, do a trial compilation first. The real compilation would
-        // change which exports this host follows.
+        // switch to the exports of the new rules even if the file is then rejected.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -196,7 +199,8 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // The previous graph has not seen exports that arrived during this attempt.
+        // Process the exports again: the previous graph has missed any that arrived during this
+        // attempt.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);
@@ -224,8 +228,8 @@ impl Agent {
     /// Applies an edit. If it affects no other resources, only the edited resources are compiled.
     async fn take_edit(&mut self, edit: Edit, text: String) {
         let everywhere = self.settings.everywhere();
-        // A file with collect rules needs a full compilation, because the rules compare their
-        // exports with all resources of the file.
+        // A file with collect rules needs a full compilation, because the rules compare the
+        // collected exports with all resources of the file.
         let alone = self.graph_file.program().collect.is_empty();
         let amended = (alone && edit.in_place)
             .then(|| self.desired.planner.amend(&edit.resources, &everywhere))
@@ -243,7 +247,7 @@ impl Agent {
         self.publish_own();
     }
 
-    /// Applies changed exports.
+    /// Updates the graph after the exports of any host have changed.
     pub(super) async fn exports_changed(&mut self) {
         let digest = self.exchange.tasks.exports.borrow().digest.clone();
         self.graph_file.retry_with(&digest);
@@ -257,7 +261,7 @@ impl Agent {
         self.completed(completed).await;
     }
 
-    /// Applies changed host labels and a changed policy.
+    /// Updates the graph and this host's exports after host labels or the policy have changed.
     pub(super) async fn site_changed(&mut self) {
         let relabelled = self.exchange.take_site();
         let (site, host) = (&self.exchange.site, &self.settings.host);
@@ -272,12 +276,12 @@ impl Agent {
         if !program.collect.is_empty() || (relabelled && depends_on_labels(program)) {
             return self.apply_desired().await;
         }
-        // Publish even an empty list, to withdraw the exports of an earlier run.
+        // Publish even an empty list, to withdraw the exports from before the agent restarted.
         self.publish_own();
         self.exports_changed().await;
     }
 
-    /// Publishes the exports of the program on this host.
+    /// Publishes the exports that the program declares for this host.
     fn publish_own(&mut self) {
         if self.is_undecided() {
             return;
@@ -315,14 +319,15 @@ impl Agent {
         self.note_certainty();
     }
 
-    /// Updates whether runs may assume that a path outside the graph belongs to no resource.
+    /// Updates `is_graph_sure`, which tells a purge whether a path that the graph does not name is
+    /// certainly unmanaged.
     fn note_certainty(&mut self) {
         let collects = !self.graph_file.program().collect.is_empty();
         let sure = self.desired.collected_before.is_sure(collects);
         self.executor.surroundings.is_graph_sure = sure;
     }
 
-    /// Returns whether this host knows all exports that its rules select from.
+    /// Returns whether this host knows all exports that its collect rules could match.
     fn note_completeness(&mut self, view: &ExportsView) -> KnownExports {
         let clock = self.executor.clock;
         let completeness = &mut self.desired.completeness;
@@ -357,8 +362,8 @@ impl Agent {
         lacked && whole
     }
 
-    /// Acts on the result of `completes`, once the checked graph is running. If the graph has just
-    /// become complete, runs the resources that were waiting for it.
+    /// Runs the resources that waited for a complete graph, if `just_now` is true. Call this with
+    /// the result of `completes`, after the graph has started.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

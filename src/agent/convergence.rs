@@ -11,9 +11,9 @@ use crate::engine::{Event, State, VertexView};
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX};
 use crate::ident::{counted, shown};
 
-/// The last report about convergence.
+/// The convergence state that the agent last sent to the engine and to the log.
 pub(super) struct Convergence {
-    /// The engine knows that no further changes of its graph are pending.
+    /// The last value sent in `Event::Complete`: whether all exports and disk writes are complete.
     is_complete: bool,
     /// The log says that the agent has converged, and nothing has happened since.
     is_logged: bool,
@@ -23,7 +23,7 @@ pub(super) struct Convergence {
 /// The cached names of failed resources. The list is rebuilt only after another run.
 #[derive(Default)]
 struct FailedResources {
-    /// The generation of the graph, and how many runs had ended.
+    /// The cache key: the graph generation and the number of finished runs.
     at: (u64, u64),
     names: Vec<String>,
 }
@@ -63,7 +63,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Reports to the trial of a new deploy whether all resources have run.
+    /// Tells the deploy follower whether all resources have run. After a new deploy, the follower
+    /// waits for that before its final check of the connection to the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
@@ -75,7 +76,7 @@ impl Agent {
     }
 
     /// Whether the graph includes all exports of other hosts, and the store has this host's own
-    /// exports. Exports that cannot be published do not count; the log shows why.
+    /// exports. Exports that cannot be published are logged and not waited for.
     fn has_exchanged(&self) -> bool {
         if self.is_undecided() {
             return false;
@@ -94,7 +95,7 @@ impl Agent {
             && self.exchange.has_published(program)
     }
 
-    /// Describes what the agent waits for. Empty if it has converged.
+    /// Lists the reasons why the agent has not converged. The list is empty after convergence.
     pub(super) fn waits_for(&self) -> Vec<String> {
         let mut all = Vec::new();
         if self.has_settled() {
@@ -142,8 +143,8 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // Keep the record of the last run until this host knows its deploy. The exception is a
-        // rejected deploy, which the host has to report.
+        // Keep the record from before the restart until this host knows which deploy to run. The
+        // exception is a rejected deploy, which the host has to report.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;
@@ -175,7 +176,8 @@ impl Agent {
         }
     }
 
-    /// Logs that the agent has converged. Returns an event for the engine if the agent then exits.
+    /// Logs that the agent has converged. If the agent is set to exit on convergence, returns the
+    /// event that stops the engine.
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
         // The agent has not converged until it has applied the new exports.

@@ -28,8 +28,8 @@ use crate::store::Store;
 /// How many events the loop handles before it lets other tasks run. The thread that polls the loop
 /// may also have resources to run.
 const ROUNDS: u32 = 64;
-/// How long the first graph waits for the labels of this host if templates use them. Usually they
-/// are in the state directory.
+/// How long a starting agent waits for this host's labels if the graph has templates. The wait is
+/// usually short, because the labels are cached in the state directory.
 const SITE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A running agent: its components and their shared data. No component owns another.
@@ -147,7 +147,7 @@ impl Agent {
         }
     }
 
-    /// The time of the next action that needs no event.
+    /// When the next timer of any component expires.
     fn next_due(&self) -> Option<Instant> {
         let look = self.desired.next_look(self.executor.clock.start);
         [self.executor.next_due(), look, self.shutdown.deadline()].into_iter().flatten().min()
@@ -191,8 +191,8 @@ impl Agent {
         if *is_graph_file_touched {
             self.graph_file.read_again();
         }
-        // After a failed sync, the agent never converges. With `--converged-exit`, it must
-        // therefore exit here.
+        // After a failed disk sync, the agent never converges. If it is set to exit on convergence,
+        // it must therefore exit here.
         let exits = self.settings.converged.is_some_and(|one| one.exit);
         if news.has_watcher_ended || (news.has_sync_failed && exits) {
             let event = self.shutdown.end(EXIT_FAILED);

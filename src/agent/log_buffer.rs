@@ -28,7 +28,7 @@ impl Write for LogBuffer {
         });
         match full {
             Ok(Some(full)) => io::stderr().write_all(&full)?,
-            // This thread does not combine its lines.
+            // This thread is not buffering, so write the line directly.
             Ok(None) | Err(_) => io::stderr().write_all(line)?,
         }
         Ok(line.len())

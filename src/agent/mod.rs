@@ -1,8 +1,8 @@
 //! Runs the agent on one host: starts it, runs its event loop, and restarts or ends it.
 //!
 //! The modules here do the input and output. Decisions are made elsewhere: [`crate::engine`]
-//! decides which resource runs when, [`crate::exchange`] which exports a host collects, and
-//! [`crate::cluster`] which hosts are members.
+//! decides which resource runs when, [`crate::exchange`] decides which exports a host collects, and
+//! [`crate::cluster`] decides which hosts are members.
 
 mod apply;
 mod convergence;
@@ -38,7 +38,7 @@ pub const EXIT_FAILED: u8 = 1;
 /// The agent did not start: its state directory, host name or a port is in use, or its state is
 /// damaged or belongs to another cluster.
 pub const EXIT_REFUSED: u8 = 3;
-/// The time limit was reached first.
+/// `--max-runtime` expired before the agent was done.
 pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;

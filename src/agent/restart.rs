@@ -23,7 +23,7 @@ pub(super) fn start(order: &AgentOrder, folder: &Path, host: &HostName) -> u8 {
     let program = match std::env::current_exe() {
         Ok(path) => original(path),
         Err(why) => {
-            tell(format_args!("error: cannot restart: the agent's program is not found: {why}\n"));
+            tell(format_args!("error: cannot restart: cannot find the agent's binary: {why}\n"));
             return EXIT_FAILED;
         }
     };

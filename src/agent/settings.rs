@@ -27,7 +27,7 @@ pub struct Settings {
     pub input: Input,
     /// A separate file with collect rules.
     pub rules: Option<PathBuf>,
-    /// Apply changes to the graph file.
+    /// Watch the graph file, and reload it when it changes.
     pub follow: bool,
     /// Only report what would change.
     pub noop: bool,
@@ -35,7 +35,7 @@ pub struct Settings {
     pub durable: bool,
     /// How many resources may run at the same time. `None` means no limit.
     pub sema: Option<u32>,
-    /// When the agent has converged, and whether it exits then.
+    /// The idle time after which the agent counts as converged, and whether it then exits.
     pub converged: Option<Converged>,
     /// Exit after this time.
     pub max_runtime: Option<Duration>,
@@ -45,13 +45,14 @@ pub struct Settings {
     pub leave_on_int: bool,
     /// Leave the cluster after SIGTERM.
     pub leave_on_term: bool,
-    /// Withdraw the exports when the agent stops. Otherwise, they stay for a quick restart.
+    /// Withdraw the exports when the agent stops. Otherwise, they stay until their lease expires,
+    /// so that a quick restart does not affect other hosts.
     pub withdraw: bool,
-    /// The address for metrics.
+    /// Where the agent serves Prometheus metrics.
     pub metrics: Option<MetricsSettings>,
 }
 
-/// The address for metrics.
+/// Where the agent serves Prometheus metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetricsSettings {
     /// The address and port.
@@ -70,8 +71,8 @@ pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
 }
 
 impl Settings {
-    /// Whether the host leaves the cluster after this signal. With a temporary state directory it
-    /// always does, since it cannot come back.
+    /// Whether the host leaves the cluster after this signal. With a temporary state directory the
+    /// host always leaves, since its state is deleted at exit.
     pub(super) fn leaves(&self, signal: StopSignal) -> bool {
         match signal {
             _ if self.tmp_prefix => true,
@@ -91,11 +92,12 @@ impl Settings {
 pub enum Input {
     /// A YAML file.
     Yaml(PathBuf),
-    /// No file: the graph is empty.
+    /// No graph file. An agent in a cluster follows deploys; a standalone agent runs an empty
+    /// graph.
     Empty,
 }
 
-/// When the agent has converged, and whether it exits then.
+/// The idle time after which the agent counts as converged, and whether it then exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Converged {
     /// How long the agent must be idle to count as converged.
@@ -142,8 +144,9 @@ impl Surroundings {
     }
 
     /// The default state directory of `host`. Its path contains the host name, so that several
-    /// agents on one machine need no flags. A systemd service has its own directory. If the only
-    /// state there comes from an agent that ran outside the service, the service uses that state.
+    /// agents on one machine need no flags. A systemd service uses `$STATE_DIRECTORY` instead. If
+    /// that directory has no state yet, but a manually started agent left state in
+    /// `$STATE_DIRECTORY/HOST`, the service uses that subdirectory.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

@@ -1,4 +1,4 @@
-//! Starts an agent from its settings, and turns its end into an exit code. The checks here reject
+//! Starts an agent from its settings, runs it, and determines its exit code. The checks here reject
 //! invalid settings before anything is changed.
 
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ pub(super) enum End {
 
 /// Runs an agent from start to end.
 pub(super) async fn run(settings: Settings) -> End {
-    // From here on, SIGHUP does not end the agent. `systemctl reload` may send it during the start.
+    // Catch SIGHUP early, so that `systemctl reload` cannot kill an agent that is still starting.
     let _hangup = signal(SignalKind::hangup());
     // Watch the file before reading it, so that no change during the start is missed.
     let watching = watch_sources(&settings).await;
@@ -143,7 +143,7 @@ impl Membership {
         }
     }
 
-    /// The cluster status of this host, if it has one.
+    /// The cluster status of this host. `None` on a standalone agent.
     fn status(&self) -> Option<watch::Receiver<ClusterStatus>> {
         match self {
             Membership::Cluster(handle) => Some(handle.status.clone()),
@@ -151,7 +151,7 @@ impl Membership {
         }
     }
 
-    /// Answers requests about the cluster, if there is one.
+    /// Returns the handle that answers cluster requests. `None` on a standalone agent.
     fn operator(&self) -> Option<cluster::Operator> {
         match self {
             Membership::Cluster(handle) => Some(handle.operator.clone()),
@@ -160,8 +160,8 @@ impl Membership {
     }
 }
 
-/// Opens the agent's socket, and keeps the etcd permissions of hosts up to date. The receiver gets
-/// the convergence records of all hosts whenever a client requests the status.
+/// Opens the agent's socket, and keeps the etcd permissions of hosts up to date. The returned
+/// receiver gets the convergence records of all hosts whenever a client requests the status.
 fn listen(
     membership: &Membership,
     store: &Arc<dyn Store>,
@@ -265,7 +265,7 @@ impl RunningAgent {
         let RunningAgent { temporary, agent, membership, .. } = self;
         let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
             agent;
-        // For systemd, an agent that restarts in the same process keeps running.
+        // Do not report a restart to systemd as a stop, since the process keeps running.
         if shutdown.restart().is_none() {
             systemd::report_stop();
         }
@@ -310,8 +310,8 @@ impl RunningAgent {
     }
 }
 
-/// Stops the exchange, then the membership. After a second signal, it does not wait for the store
-/// to withdraw exports. They expire with their lease.
+/// Stops the exchange, then the membership. After a second signal, the agent does not wait until
+/// its exports are withdrawn. They then expire with their lease.
 async fn stop_services(
     exchange: ExchangeTasks,
     withdraw: bool,
@@ -354,8 +354,9 @@ fn state_dir(settings: &Settings) -> Result<(PathBuf, Option<TemporaryState>), R
     Ok((folder, None))
 }
 
-/// Rejects a new machine name, for example from DHCP. The agent would start with an empty state
-/// directory: with new passwords, and possibly with a second, empty cluster.
+/// Fails if the machine's host name has changed, for example through DHCP. Otherwise the agent
+/// would start with an empty state directory, generate new passwords, and possibly create a second,
+/// empty cluster.
 fn reject_new_name(
     settings: &Settings,
     around: &Surroundings,
@@ -412,8 +413,8 @@ fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cl
     cluster::Config { host, named, state_dir, flags, etcd_path: None, child_program: None }
 }
 
-/// Rejects an address that other machines can reach, since metrics reveal the kinds of resources
-/// and the roles of hosts.
+/// Rejects a non-loopback metrics address without `--insecure-network`, since metrics reveal the
+/// kinds of resources and the roles of hosts.
 fn reject_public_metrics(wanted: Option<MetricsSettings>) -> Result<(), Refusal> {
     match wanted {
         Some(one) if !one.insecure_network && !one.address.ip().is_loopback() => {
@@ -424,8 +425,8 @@ fn reject_public_metrics(wanted: Option<MetricsSettings>) -> Result<(), Refusal>
     }
 }
 
-/// Reserves the port before anything is changed. Early clients get their answer when the agent
-/// runs.
+/// Binds the metrics port before the agent changes anything. Clients that connect early wait until
+/// the agent has started.
 async fn metrics_port(wanted: Option<MetricsSettings>) -> Result<Option<TcpListener>, Refusal> {
     reject_public_metrics(wanted)?;
     let Some(MetricsSettings { address, .. }) = wanted else { return Ok(None) };

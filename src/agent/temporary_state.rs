@@ -19,7 +19,7 @@ const PREFIX: &str = "quorate-";
 /// Marker file. A marked directory whose lock is free can be removed.
 const MARK: &str = "temporary";
 
-/// Passes the directory to the agent that replaces this one in the same process.
+/// The environment variable that passes the directory on when the agent restarts through exec.
 pub(super) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
 
 /// How many times to try removing a directory. A task that is still ending can add a file to it.
@@ -48,13 +48,13 @@ impl TemporaryState {
 
     /// Writes the marker file. Call it only while the directory's lock is held.
     pub(super) fn mark(&self) {
-        let text = "removed when its agent ends, or when the next one starts\n";
+        let text = "this directory is removed when its agent exits or the next agent starts\n";
         if let Err(error) = fs::write(self.0.join(MARK), text) {
             tracing::debug!("cannot mark the state directory as temporary: {error}");
         }
     }
 
-    /// Keeps the directory for the agent that replaces this one in the same process.
+    /// Keeps the directory for the new agent when this agent restarts through exec.
     pub(super) fn hand_over(self) {
         if let Err(error) = fs::remove_file(self.0.join(MARK)) {
             tracing::debug!("cannot remove the mark of a temporary state directory: {error}");
@@ -120,7 +120,7 @@ fn remove(folder: &Path) {
         }
     }
     if let Err(error) = removed {
-        // The next agent tries again.
+        // Restore the marker file, so that the next agent retries the removal.
         let marked = fs::write(folder.join(MARK), "").is_ok();
         tracing::debug!(
             "cannot remove {} (marked for the next agent: {marked}): {error}",

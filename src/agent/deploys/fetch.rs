@@ -3,8 +3,8 @@
 use crate::deploy::{DeployRecord, Directory, RunningDeploy, data_key};
 use crate::store::{Store, StoreError};
 
-/// Reads the data in pieces, since a slow connection may need too long for a single request. The
-/// inner error is the reason why the data cannot be used.
+/// Reads the data in pieces, since one large request could time out on a slow connection. The inner
+/// error is the reason why the data cannot be used.
 pub(crate) async fn fetch(
     store: &dyn Store,
     deploy: &RunningDeploy,
@@ -19,12 +19,12 @@ pub(crate) async fn fetch(
         };
         data.extend(entry.value);
         if data.len() as u64 > record.size {
-            return Ok(Err("its data are longer than its record says".to_owned()));
+            return Ok(Err("the data exceeds the recorded size".to_owned()));
         }
     }
     let directory = Directory::decode(data).map_err(|error| error.to_string());
     Ok(directory.and_then(|one| match one.sha256() == deploy.sha256 {
         true => Ok(one),
-        false => Err("its data differ from its SHA-256".to_owned()),
+        false => Err("the data does not match the recorded SHA-256".to_owned()),
     }))
 }

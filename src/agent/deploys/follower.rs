@@ -1,7 +1,9 @@
-//! Follows the deploys in the store, and sends the right one for this host to the agent's loop.
+//! Follows the deploys in the store, and sends the deploy that this host should run to the agent's
+//! loop.
 //!
-//! A new deploy is first on trial. It replaces the previous deploy in the state directory only when
-//! the host has reached its cluster again. If the trial fails, the host returns to the old deploy.
+//! A new deploy starts with a trial: after applying it, the host must still reach its cluster. Only
+//! then does it replace the previous deploy in the state directory. If the trial fails, the host
+//! returns to the previous deploy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +36,7 @@ pub(super) struct Follower {
     pub(super) activity: watch::Receiver<Activity>,
     /// The deploy that the agent applies if it starts without the store.
     pub(super) saved: watch::Sender<Option<RunningDeploy>>,
-    /// Counts how often an operator has accepted the current store.
+    /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
 }
 
@@ -45,13 +47,14 @@ struct FollowerState {
     /// Whether an operator has accepted a store that lacks the running deploy.
     accepts: bool,
     running: Option<RunningDeploy>,
-    /// The addresses of the running deploy's inputs.
+    /// The hashes of the running deploy's input files.
     inputs: BTreeSet<String>,
     /// The deploys whose trials have failed.
     abandoned: Vec<RunningDeploy>,
     /// The last rollback that was reported to the agent.
     rolled_back: Option<u64>,
-    /// The last deploy that was sent. An inner `None` means that no deploy is meant for this host.
+    /// The last deploy that was sent to the agent's loop. An inner `None` means that no deploy is
+    /// meant for this host.
     sent: Option<Option<RunningDeploy>>,
     /// The deploy that `loading` reads.
     wanted: Option<RunningDeploy>,
@@ -76,7 +79,8 @@ impl Follower {
         };
         while !self.events.is_closed() {
             tokio::select! {
-                // A trial must not end after the agent has switched to another deploy.
+                // Handle graph changes first, so that the result of an old trial is never applied
+                // to another deploy.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.accepts = true,
@@ -102,7 +106,7 @@ impl Follower {
         }
     }
 
-    /// Reports a rollback to the agent, after the deploy that the host returns to.
+    /// Reports a rollback to the agent, but only after the deploy to return to has been sent.
     async fn report_rollback(&self, state: &mut FollowerState) {
         let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
         if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
@@ -159,12 +163,14 @@ impl Follower {
     /// Starts the trial of the deploy that the agent now runs, or saves it without a trial.
     async fn graph_changed(&mut self, state: &mut FollowerState) {
         let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
-            // The agent has rejected its first deploy. The saved deploy is better than no graph.
+            // The agent has rejected its first deploy. Fall back to the saved deploy now, so that
+            // the agent is not left without a graph.
             state.fallback = state.fallback.map(|_| Instant::now());
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // A first deploy has nothing to return to, and a host must never undo a rollback.
+        // Only a deploy that is newer than the saved deploy gets a trial. A first deploy has no
+        // predecessor to return to, and a failed trial must never undo a rollback.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -197,7 +203,8 @@ impl Follower {
         tracing::error!(id, "cluster lost after a deploy, returning to the previous deploy");
         state.abandoned.push(deploy.clone());
         // The previous deploy may no longer compile. The agent then keeps the new deploy, which has
-        // to be saved when the store is back. A successful return cancels this.
+        // to be saved when the store is back. If the return succeeds, `graph_changed` cancels this
+        // wait for the store.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;
@@ -219,7 +226,7 @@ impl Follower {
     }
 }
 
-/// Waits for the result of the work, and removes the work. Waits for ever if there is no work.
+/// Awaits the future in `work`, then sets `work` to `None`. Never returns if `work` is `None`.
 async fn finished<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
     let Some(future) = work else { return std::future::pending().await };
     let result = future.await;

@@ -29,7 +29,7 @@ use crate::store::Store;
 pub(super) struct Prepared {
     /// `None` if no deploy is meant for this host.
     pub(super) deploy: Option<RunningDeploy>,
-    /// The addresses of its input files.
+    /// The hashes of the deploy's input files.
     pub(super) inputs: BTreeSet<String>,
     pub(super) loaded: Result<(ParsedFile, String), FileRefused>,
     /// True if the agent runs this deploy because the newest deploy is rejected or unavailable.
@@ -49,12 +49,13 @@ impl Prepared {
     }
 }
 
-/// The graph that the agent runs, for the task that follows the store.
+/// Tells the task that follows deploys which graph the agent runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InForce {
     /// No graph, because the first deploy was rejected.
     Nothing,
-    /// This deploy with the addresses of its inputs, or no deploy.
+    /// The running deploy and the hashes of its input files. `None` if no deploy is meant
+    /// for this host.
     Deploy(Option<RunningDeploy>, BTreeSet<String>),
 }
 
@@ -72,7 +73,7 @@ pub(super) enum DeployEvent {
     Prepared(Box<Prepared>),
     /// The running deploy has been saved, so the agent can converge.
     Saved,
-    /// The earlier events include the rollback of this deploy.
+    /// The deploy with this ID was rolled back. Any resulting `Prepared` event was sent earlier.
     RolledBack(Option<u64>),
 }
 
@@ -82,14 +83,14 @@ struct Tried {
     is_substitute: bool,
 }
 
-/// The agent's side of deploys.
+/// Connects the agent's loop to the task that follows deploys.
 pub(super) struct DeployFollower {
     events: mpsc::Receiver<DeployEvent>,
     in_force: watch::Sender<InForce>,
     activity: watch::Sender<Activity>,
     saved: watch::Receiver<Option<RunningDeploy>>,
-    /// True until the agent knows its deploy. During this time, it runs no graph and withdraws no
-    /// exports.
+    /// True until the agent knows which deploy to run. During this time, it runs no graph and
+    /// withdraws no exports.
     pub(super) is_undecided: bool,
     /// The newest deploy, if it cannot be used.
     pub(super) rejected: Option<RejectedDeploy>,
@@ -162,15 +163,16 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Reports whether all resources of the running deploy have run. Its trial waits for this.
+    /// Reports whether all resources of the running deploy have run. The trial of a new deploy
+    /// cannot pass before they have run or a time limit is reached.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
         self.activity.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
     }
 
-    /// Records which deploy the agent tries, and returns its graph file. A substitute that comes
-    /// after another deploy has been applied is ignored.
+    /// Records which deploy the agent tries, and returns its graph file. Returns `None` for a
+    /// fallback deploy that arrives after the agent has applied another deploy.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,
@@ -183,8 +185,8 @@ impl DeployFollower {
         Some(loaded)
     }
 
-    /// Records the result of the last attempt. `error` is the reason why the newest graph does not
-    /// run.
+    /// Records the result of the last attempt to apply a deploy. `error` is the reason why the
+    /// newest graph does not run.
     pub(super) fn settle(&mut self, running: Option<&RunningDeploy>, error: Option<&str>) {
         let Some(Tried { deploy, inputs, is_substitute }) = &self.tried else { return };
         if let Some(why) = error {

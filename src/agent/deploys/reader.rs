@@ -19,12 +19,12 @@ pub(super) struct Reader {
     pub(super) store: Arc<dyn Store>,
     pub(super) host: HostName,
     pub(super) storage: Storage,
-    /// Further collect rules, from a file of this host.
+    /// Additional collect rules, from the local file that `--collect` names.
     pub(super) rules: Arc<[CollectRule]>,
 }
 
 impl Reader {
-    /// The deploy in the state directory, to replace a newer one that cannot be used now.
+    /// Loads a deploy from the state directory, as a fallback for a newer deploy that is unusable.
     pub(super) async fn stored(&self, deploy: Option<RunningDeploy>) -> Option<Prepared> {
         let (storage, wanted) = (self.storage.clone(), deploy.clone()?);
         let read = tokio::task::spawn_blocking(move || storage.data(&wanted));
@@ -38,8 +38,8 @@ impl Reader {
         }
     }
 
-    /// Fetches a deploy and reads the part of this host. An error means that the caller has to try
-    /// again. A deploy with mistakes is not an error.
+    /// Fetches a deploy and reads this host's graph file from it. After an error, the caller must
+    /// retry. An invalid deploy returns `Ok`, with the reason in `Prepared::loaded`.
     pub(super) async fn prepare(
         self,
         wanted: Option<RunningDeploy>,
@@ -51,7 +51,7 @@ impl Reader {
         if stored.is_some() {
             return self.load(Some(deploy), stored).await;
         }
-        // Without a record, the deploy is neither in the store nor on the disk.
+        // The deploy is not on disk. If it has no record, it is not in the store either.
         let record = record.ok_or_else(|| format!("deploy {} is gone", deploy.id))?;
         let fetched = super::fetch(&*self.store, &deploy, &record).await;
         match fetched.map_err(|error| error.to_string())? {
@@ -89,7 +89,7 @@ impl Reader {
                 })?;
                 inputs.insert(input.address);
                 let end = if relative.ends_with('/') { "/" } else { "" };
-                let place = place.to_str().ok_or("the state directory has no UTF-8 name")?;
+                let place = place.to_str().ok_or("the state directory path is not valid UTF-8")?;
                 Ok(format!("{place}{end}"))
             };
             let loaded = read::of_directory(data.as_ref(), &host, &path_of, &rules);

@@ -1,7 +1,8 @@
 //! The deploy in the state directory: its data, and the input files that its resources read.
 //!
-//! `deploy/running.json` names the deploy that the agent runs. `deploy/ID.data` has the data of
-//! this one and of the one before it. `deploy/files/ADDRESS/NAME` is an input.
+//! `deploy/running.json` names the deploy that the agent runs. `deploy/ID.data` holds the data of a
+//! deploy, and exists for the running and the previous deploy. `deploy/files/ADDRESS/NAME` is an
+//! input file or directory, where ADDRESS is a hash of its name and content.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::deploy::{Directory, Input, RunningDeploy};
 use crate::state_file::{self, Survives};
 
-/// The directory in the state directory.
+/// The subdirectory of the state directory that holds deploys.
 const FOLDER: &str = "deploy";
 /// The file that names the deploy that the agent runs.
 const RUNNING: &str = "running.json";
@@ -39,7 +40,7 @@ pub(super) struct Storage {
 struct Stored {
     #[serde(flatten)]
     deploy: RunningDeploy,
-    /// The addresses of its inputs.
+    /// The hashes of the deploy's input files.
     inputs: BTreeSet<String>,
 }
 
@@ -100,14 +101,14 @@ impl Storage {
         })
     }
 
-    /// The data of a deploy, if they are on the disk and whole.
+    /// The data of a deploy, if the file exists and its checksum matches.
     pub(super) fn data(&self, deploy: &RunningDeploy) -> Option<Directory> {
         let data = fs::read(self.data_file(deploy.id)).ok()?;
         Directory::decode(data).ok().filter(|one| one.sha256() == deploy.sha256)
     }
 
-    /// Writes the data of a deploy. Only [`Storage::record`] waits for the disk, so that this does
-    /// not delay the deploy.
+    /// Writes the data of a deploy. To apply the deploy sooner, the fsync is left to
+    /// [`Storage::record`].
     pub(super) fn save(&self, id: u64, directory: &Directory) -> io::Result<()> {
         let _writing = self.lock();
         self.create(&self.folder)?;
@@ -118,22 +119,23 @@ impl Storage {
         self.folder.join(format!("{id}.data"))
     }
 
-    /// Creates a private directory and those above it.
+    /// Creates a directory and its missing parents, with mode 0700.
     fn create(&self, folder: &Path) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
     }
 
-    /// Writes an input, and returns its path. An input that exists already is only checked.
+    /// Writes an input file or directory, and returns its path. An existing copy is checked, and
+    /// rewritten only if it differs.
     pub(super) fn place(&self, input: &Input<'_>) -> io::Result<PathBuf> {
         let _writing = self.lock();
         let home = self.folder.join(FILES).join(&input.address);
         let path = home.join(input.name);
         if home.exists() {
-            // This also finds the remains of an interrupted write.
+            // This check also detects an interrupted write.
             if is_whole(&path, input) {
                 return Ok(path);
             }
-            // Resources may be reading this input, so they must not see a partial repair.
+            // Build the new copy beside the old one, so that resources never read a partial copy.
             let draft = home.with_extension("new");
             remove(&draft)?;
             self.create(&draft)?;
@@ -202,7 +204,7 @@ impl Storage {
     }
 }
 
-/// Whether the input is at this path, with exactly its content.
+/// Whether `path` holds exactly the files of the input, with the same content.
 fn is_whole(path: &Path, input: &Input<'_>) -> bool {
     input.files.iter().all(|(below, bytes, _)| {
         fs::read(below_path(path, below)).is_ok_and(|found| found == *bytes)
@@ -224,7 +226,8 @@ fn below_path(path: &Path, below: &str) -> PathBuf {
     if below.is_empty() { path.to_owned() } else { path.join(below) }
 }
 
-/// Writes the files of an input below `path`, with the permissions that a copy of them gets.
+/// Writes the files of an input below `path`, with mode 0755 for executables and 0644 for other
+/// files.
 fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
     for (below, bytes, executable) in &input.files {
         let path = below_path(path, below);
@@ -234,7 +237,7 @@ fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
         let mode = if *executable { 0o755 } else { 0o644 };
         let mut file: File =
             OpenOptions::new().write(true).create_new(true).mode(mode).open(&path)?;
-        // The process may have a mask that takes away permissions.
+        // Set the mode again, because the umask may have removed permissions.
         file.set_permissions(Permissions::from_mode(mode))?;
         file.write_all(bytes)?;
     }

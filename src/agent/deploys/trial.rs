@@ -14,14 +14,15 @@ use crate::store::{Store, StoreError};
 const RETRY: Duration = Duration::from_secs(1);
 /// The time between two checks while resources are running.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How long the check waits for the resources of the deploy. Some graphs never converge.
+/// How long the check waits for the resources of the deploy. A limit is needed because some graphs
+/// never converge.
 const RUNS_LIMIT: Duration = Duration::from_secs(600);
 
 /// Waits until the resources of the deploy have run. Returns whether the store then answers within
 /// `limit`.
 ///
-/// While resources are running, the store is also asked at intervals. A resource may hang
-/// because an earlier one has cut the network.
+/// While resources are running, the store is also probed at intervals, because a resource may hang
+/// after an earlier resource has cut the network.
 pub(super) async fn passes(
     store: Arc<dyn Store>,
     deploy: RunningDeploy,

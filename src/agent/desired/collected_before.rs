@@ -1,9 +1,9 @@
 //! Records in the state directory whether this host has ever collected exports of other hosts.
 //!
-//! A directory with `purge` removes everything that the graph does not name. After the state
-//! directory or an option was lost, the graph names no resources of other hosts, so all files
-//! collected from them look foreign. Until their owners are known, a purge keeps the files that it
-//! found first.
+//! A directory with `purge` removes everything that the graph does not name. If the state directory
+//! is lost or `--collect` is omitted, the graph may lack the resources of other hosts. The files
+//! collected earlier then look unmanaged. So a purge keeps the files that it found on its first run
+//! until this host collects exports again.
 
 use std::path::Path;
 
@@ -11,11 +11,11 @@ use crate::graph::Collected;
 use crate::ident::HostName;
 use crate::state_file::{Survives, write_from_task};
 
-/// The file in the state directory.
+/// The name of the record file in the state directory.
 const FILE: &str = "heard";
-/// The line for collected exports of other hosts.
+/// The file contains this line if this host has collected exports of other hosts.
 const OTHERS: &str = "others";
-/// The line for resources that rules of `--collect` have selected.
+/// The file contains this line if this host has collected exports while `--collect` was set.
 const RULES: &str = "--collect";
 
 /// The sources that this host has collected from since its state directory was created.
@@ -42,14 +42,16 @@ impl CollectedBefore {
         lines.iter().filter(|(said, _)| *said).map(|(_, line)| format!("{line}\n")).collect()
     }
 
-    /// Whether files that the graph does not name are certainly foreign.
+    /// Whether files that the graph does not name are certainly unmanaged, and not collected files
+    /// whose exports are missing.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)
     }
 }
 
-/// Records the first collected resources. With `noop`, nothing is written to the state directory.
+/// Updates the record when this host first collects from another host or with `--collect`. With
+/// `noop`, nothing is written to the state directory.
 pub(in crate::agent) async fn note(
     before: &mut CollectedBefore,
     collected: &[Collected],
@@ -73,7 +75,7 @@ pub(in crate::agent) async fn note(
     if let Err(error) =
         write_from_task(&state_dir.join(FILE), now.render().into(), Survives::Restart).await
     {
-        tracing::warn!(%error, "cannot save that this host has collected exports");
+        tracing::warn!(%error, "cannot record that this host has collected exports");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Tracks how many of the exports that the rules select from are known. Resources that purge, or
-//! that are made from many exports, wait until all of them are known.
+//! Tracks whether this host has read all exports that its collect rules could match. Until then,
+//! resources that purge or that combine many exports have to wait.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +11,17 @@ use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
 /// After a start or with a new program, a host needs up to this time to receive its own exports,
-/// and to learn which hosts have proved their names.
+/// and to learn which hosts are authenticated.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// How complete the exports were when the graph was made.
 #[derive(Default)]
 pub(in crate::agent) struct Completeness {
-    /// Topics that were completely known at least once.
+    /// Topics whose exports have all been read at least once.
     known_once: BTreeSet<ExportTopic>,
     /// When the program was loaded or the store became available, whichever was later.
     pub(in crate::agent) taken: Option<Instant>,
-    /// Whether the agent followed the store when it last checked the exports.
+    /// Whether the agent was receiving updates from the store when it last checked the exports.
     is_live: bool,
     /// Until this time, more exports may arrive.
     pub(in crate::agent) settles_at: Option<Instant>,
@@ -44,8 +44,8 @@ impl Completeness {
         self.settles_at = Some(until).filter(|until| Instant::now() < *until);
     }
 
-    /// Whether all exports that the rules select from were read at least once. A set that is being
-    /// rewritten still counts as known.
+    /// Whether all exports that the rules could match were read at least once. The answer stays
+    /// true while a host rewrites its exports.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -20,7 +20,7 @@ use crate::store::Store;
 pub(super) struct DesiredState {
     /// Makes the next graph.
     pub(super) planner: Planner,
-    /// The messages of the rules about exports that are not applied.
+    /// Messages that explain why the collect rules do not apply certain exports.
     pub(super) messages: Vec<String>,
     /// The saved list of resources that the next agent run must remove if no host exports them.
     pub(super) pending_removals: Vec<Collected>,
@@ -33,7 +33,8 @@ pub(super) struct DesiredState {
 }
 
 impl DesiredState {
-    /// Starts with the data of an earlier run in the state directory.
+    /// Creates the initial state from the data that the previous agent saved in the state
+    /// directory.
     pub(super) fn recall(store: &dyn Store, state_dir: &Path, has_rules_option: bool) -> Self {
         let pending_removals = removals_file::recall(store, state_dir);
         DesiredState {
@@ -47,7 +48,7 @@ impl DesiredState {
         }
     }
 
-    /// Whether a resource in the graph, or one that a rule makes, waits for more exports.
+    /// Whether a resource in the graph, or a rule with `gather`, waits for more exports.
     pub(super) fn waits_for_more(&self, program: &Program) -> bool {
         let gathers = self.planner.is_unread() && completeness::gathers(program);
         self.completeness.holds_up_a_purge() || gathers

@@ -1,6 +1,6 @@
-//! Stores pending removals in the state directory. These are resources of rules with
-//! `gone: remove`, which the next agent run must remove if no host exports them by then. The file
-//! does not exist if the store is only in memory. A run with `noop` does not write it.
+//! Stores pending removals in the state directory. These are the resources collected by rules with
+//! `gone: remove`. After a restart, the agent must remove them if no host exports them by then. The
+//! file does not exist if the store is only in memory. A run with `noop` does not write it.
 
 use std::path::Path;
 
@@ -9,10 +9,11 @@ use crate::graph::Collected;
 use crate::state_file::{Survives, write_from_task};
 use crate::store::Store;
 
-/// The file in the state directory.
+/// The file in the state directory that lists the pending removals.
 const FILE: &str = "removes.json";
 
-/// The resources of an earlier run that this run must remove if no host exports them any more.
+/// Reads the resources that were collected before the restart and must be removed if no host
+/// exports them any more.
 pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     let path = state_dir.join(FILE);
     if !store.leases_expire() {
@@ -26,7 +27,7 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     pending.unwrap_or_default()
 }
 
-/// Stores the removals for the next run.
+/// Stores the removals for the next start of the agent.
 pub(in crate::agent) async fn keep(
     kept: &mut Vec<Collected>,
     pending: Vec<Collected>,

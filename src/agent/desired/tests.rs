@@ -46,7 +46,7 @@ fn export(from: &str, name: &str, content: &str) -> Arc<Export> {
     })
 }
 
-/// A program on the host h1, with an empty site.
+/// A program on the host h1, without labels or a policy.
 struct Place {
     program: Arc<Program>,
     me: ThisHost,

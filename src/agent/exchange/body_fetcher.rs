@@ -1,5 +1,6 @@
-//! Fetches the content of large exports, which the store holds in several parts. It fetches no more
-//! than the record announces, and rejects content that does not match the record.
+//! Fetches the content of large exports, which the store holds in several parts. The export's
+//! record states the size and digest. No more than that size is fetched, and content that does not
+//! match is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::exchange::records::record::{Body, content_of};
 use crate::ident::HostName;
 use crate::store::{Store, StoreError};
 
-/// How many exports are fetched at the same time. Each can need twice 16 MiB of memory.
+/// How many exports are fetched at the same time. Each fetch can need up to 2 × 16 MiB of memory.
 const AT_ONCE: usize = 4;
 /// The pause before the next attempt, if the store does not answer.
 const RETRY: Duration = Duration::from_secs(1);
@@ -63,7 +64,7 @@ impl Fetching {
                     return (digest, content);
                 }
                 Some(Err(error)) => {
-                    tracing::error!(%error, "reading the content of an export ended early")
+                    tracing::error!(%error, "the task that fetches a large export failed")
                 }
                 None => std::future::pending().await,
             }

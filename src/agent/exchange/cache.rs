@@ -1,6 +1,6 @@
-//! Keeps the collected exports in the state directory. A host that starts without the store
-//! continues with them. With the revision in the file, it also detects a store that was emptied or
-//! replaced.
+//! Keeps the collected exports in the state directory. A host that starts without the store uses
+//! these cached exports. The file also holds the store's revision, so that the host can detect an
+//! emptied or replaced store.
 //!
 //! Only the agent's user can read the file. Sealed fields stay sealed in it. A damaged file is
 //! ignored.
@@ -23,12 +23,12 @@ use crate::exchange::{Address, Content, Export, ExportTopic};
 use crate::ident::HostName;
 use crate::state_file::{Survives, write_from_task};
 
-/// The file in the state directory.
+/// The name of the cache file in the state directory.
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// The pause after a write is its duration times this factor, within the limits of `PAUSE`. Writes
-/// are expensive, because each one replaces the whole file.
+/// The pause after a write lasts this many times as long as the write, within the limits of
+/// `PAUSE`. Writes are expensive, because each one replaces the whole file.
 const PAUSE_FACTOR: u32 = 4000;
 
 #[derive(Serialize, Deserialize)]
@@ -53,13 +53,13 @@ struct CachedExport {
     record: String,
 }
 
-/// The data of an earlier run.
+/// The exports and the store version that were cached before the restart.
 pub(super) struct Cached {
     pub(super) known: StoreVersion,
     pub(super) view: ExportsView,
 }
 
-/// Reads the data of an earlier run.
+/// Reads the cache file. Returns `None` if it is missing, unreadable or damaged.
 pub(super) async fn read(state_dir: &Path) -> Option<Cached> {
     let path = state_dir.join(FILE);
     let bytes = match tokio::fs::read(&path).await {

@@ -1,4 +1,4 @@
-//! Reads how far the hosts of the cluster have converged.
+//! Reads the convergence records, in which hosts report whether they have converged.
 //!
 //! The records are read on request only. Every host writes one after each change, so following them
 //! would cause a number of events that grows with the square of the number of hosts.

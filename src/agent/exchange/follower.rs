@@ -1,9 +1,9 @@
 //! Follows the exports of all hosts, and provides the current view.
 //!
-//! It follows the presence of all hosts, the topics that this host's rules need, and this host's
-//! own records. The first view appears after all of them have been read. The last view stays while
-//! the store is unavailable, and also if the store is older than expected, since it may have been
-//! replaced.
+//! The follower watches the presence keys of all hosts, the topics (channel and kind) that this
+//! host's rules need, and this host's own records. It sends the first view after the initial read.
+//! It keeps the last view while the store is unavailable. It also does so if the store's revision
+//! is lower than expected, since the store may have been replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(super) struct OwnRecords {
     pub(super) whole: bool,
     /// The records and the publisher record.
     pub(super) own: StoredExports,
-    /// The presence of this host.
+    /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
     /// The leases of exports that outlive the presence, by duration in seconds.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
@@ -69,7 +69,8 @@ enum Followed {
 /// A prefix that is followed.
 struct FollowedPrefix {
     prefix: String,
-    /// Identifies this subscription. An earlier one may still have messages in the queue.
+    /// Identifies this subscription. An earlier subscription to the same prefix may still have
+    /// messages in the queue.
     number: u64,
     /// Whether the prefix has been read completely.
     complete: bool,
@@ -77,7 +78,7 @@ struct FollowedPrefix {
     answers: bool,
     revision: i64,
     /// The known version of the store when the request was sent. Prefixes are read in parallel, so
-    /// only an answer that is older than this version is suspicious.
+    /// only an answer that is older than this version suggests that the store was replaced.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -102,9 +103,9 @@ pub(super) struct FollowerChannels {
     pub(super) wanted: watch::Receiver<Option<Vec<WantedExport>>>,
     pub(super) views: watch::Sender<ExportsView>,
     pub(super) own: watch::Sender<OwnRecords>,
-    /// Counts how often an operator has accepted the current store.
+    /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
-    /// The site data. It is followed elsewhere.
+    /// Host labels, decommissioned hosts and the policy, as reported by the `site` module.
     pub(super) granted: watch::Receiver<Arc<Site>>,
 }
 
@@ -119,14 +120,14 @@ pub(super) struct Follower {
     last_number: u64,
     to: mpsc::Sender<FollowerMessage>,
     interest: Option<Interest>,
-    /// Whether everything that the rules need has been known at least once.
+    /// Whether all prefixes that the collect rules need have been read at least once.
     started: bool,
     /// The last version of the store that was trusted.
     known: Option<StoreVersion>,
     /// Why the store is not trusted now.
     doubt: Option<String>,
     fetching: Fetching,
-    /// Hosts that are gone and whose exports are incomplete, and since when.
+    /// Hosts that went away before they finished publishing, with the time when this was noticed.
     incomplete: BTreeMap<HostName, Instant>,
     /// Whether the roster has changed since the last view.
     outdated: bool,
@@ -135,7 +136,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Creates a follower. `known` is the version of the store that an earlier run saw.
+    /// Creates a follower. `known` is the version of the store that the agent saw before its
+    /// restart.
     pub(super) fn new(
         store: Arc<dyn Store>,
         host: HostName,
@@ -166,7 +168,7 @@ impl Follower {
         (follower, messages)
     }
 
-    /// Follows the store until it is cancelled.
+    /// Follows the store until the task is cancelled.
     pub(super) async fn run(
         mut self,
         mut messages: mpsc::Receiver<FollowerMessage>,
@@ -271,7 +273,8 @@ impl Follower {
         self.update_view();
     }
 
-    /// Follows this host's records in all topics where it has or wants exports.
+    /// Follows this host's records in all topics in which the host has published exports or wants
+    /// to publish some.
     fn follow_own(&mut self) {
         let mut slots = self.own.slots(&self.host);
         if let Some(wanted) = &*self.channels.wanted.borrow_and_update() {
@@ -337,7 +340,8 @@ impl Follower {
         self.update_view();
     }
 
-    /// Applies the part of a message that concerns this host. Returns false if there is none.
+    /// Applies the part of a message that concerns this host. Returns false if the message only
+    /// concerns other hosts.
     fn take_own(&mut self, prefix: &str, message: &FollowEvent) -> bool {
         match message {
             FollowEvent::Reset(snapshot) => {

@@ -17,10 +17,10 @@ use crate::graph::Program;
 use crate::ident::{HostName, ResourceId};
 use crate::matching::ThisHost;
 
-/// The agent's side of the exchange.
+/// Connects the agent's loop to the tasks that publish and follow exports.
 pub(in crate::agent) struct Exchange {
     pub(in crate::agent) tasks: ExchangeTasks,
-    /// The latest site data.
+    /// The latest site data: host labels, decommissioned hosts and the policy.
     sites: watch::Receiver<Arc<Site>>,
     /// The site data that the running graph was made from.
     pub(in crate::agent) site: Arc<Site>,
@@ -97,7 +97,7 @@ impl Exchange {
         self.site.complete || !depends_on_labels(program)
     }
 
-    /// The exports of all hosts, or none until the policy is known.
+    /// The exports of all hosts, or an empty view while the policy has not been read.
     pub(in crate::agent) fn known_exports(&mut self) -> ExportsView {
         let view = self.tasks.exports.borrow_and_update();
         match self.site.complete {
@@ -171,7 +171,8 @@ impl Exchange {
         });
     }
 
-    /// How many exports are not in the store and are not tried again.
+    /// How many exports are missing from the store, not counting those that wait for their resource
+    /// to run.
     pub(in crate::agent) fn unpublished(&self) -> usize {
         let published = self.tasks.published.borrow().settled(self.awaited.len());
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
@@ -206,8 +207,8 @@ impl Exchange {
     }
 
     /// Whether the store has all exports of this host, and the host has read back the exports that
-    /// its own rules select from. An export that cannot be published does not count; the log shows
-    /// why.
+    /// its own collect rules could match. An export that cannot be published is logged and not
+    /// waited for.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;
@@ -218,7 +219,7 @@ impl Exchange {
         self.noop || refused || (all && heard())
     }
 
-    /// Publishes how far this host has converged.
+    /// Publishes this host's convergence record.
     pub(in crate::agent) fn publish_convergence(&self, record: ConvergenceRecord) {
         let record = Some(record);
         self.tasks.convergence.send_if_modified(|before| {

@@ -1,5 +1,5 @@
-//! The identity of a state directory in the exchange. With it, a restarted agent continues its
-//! presence. Hosts without a cluster have one as well.
+//! A random ID that identifies the state directory to other hosts. A restarted agent uses the ID to
+//! recognize and keep its presence record. Standalone agents also have an ID.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::state_file::{Survives, write_from_task};
 
-/// The file in the state directory.
+/// The file in the state directory that holds the ID.
 const FILE: &str = "exchange.json";
 
 #[derive(Serialize, Deserialize)]
@@ -20,8 +20,8 @@ struct Instance {
 
 /// Reads the identity, or creates one if it is missing or damaged.
 ///
-/// An identity that cannot be saved is used for one run. The next run must then wait until the old
-/// presence expires.
+/// An identity that cannot be saved lasts only until the agent exits. After a restart, the agent
+/// must then wait until its old presence record expires.
 pub(super) async fn instance(state_dir: &Path) -> String {
     let path = state_dir.join(FILE);
     match tokio::fs::read(&path).await {

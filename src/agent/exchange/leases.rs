@@ -12,7 +12,8 @@ use crate::exchange::records::keys;
 use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
-/// The longest time between two refreshes of a lease. Exports can expire up to this much too early.
+/// The longest time between two refreshes of a lease. A lease counts from its last refresh, so
+/// exports can expire early by up to this time.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.
@@ -22,8 +23,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Refreshes the leases for the `wanted` durations, including those of an earlier run, and
-    /// removes all others. Returns when to call it again.
+    /// Refreshes the leases for the `wanted` durations, including leases from before a restart, and
+    /// removes all others. Returns the time of the next refresh.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

@@ -77,8 +77,8 @@ pub struct ExportsView {
     pub hosts: Arc<Vec<HostName>>,
     /// The topics (channel and kind) whose exports are all included.
     pub slots: BTreeSet<ExportTopic>,
-    /// A digest of all exports. It is equal on hosts that have seen the same exports, whatever they
-    /// follow.
+    /// A digest of all exports. It is equal on hosts that have seen the same exports, even if they
+    /// follow different topics.
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,
@@ -122,8 +122,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// How many exports need no action now. `awaited` exports wait for their resource to run. The
-    /// store may already contain an older version of them.
+    /// How many exports need no action now. These are the published exports and the `awaited`
+    /// exports, which wait for their resource to run. A waiting export counts once, even if the
+    /// store holds an older version of it.
     pub fn settled(&self, awaited: usize) -> usize {
         (self.exports + awaited).saturating_sub(self.stays)
     }
@@ -134,7 +135,7 @@ impl PublishView {
 pub struct FollowerSettings {
     /// The exports that this host needs. `None` until the first graph is known.
     pub interest: watch::Sender<Option<Interest>>,
-    /// Counts how often an operator has accepted the current store.
+    /// Counts how often an operator has run `quorate collect accept --store`.
     pub accept: watch::Sender<u64>,
 }
 
@@ -148,7 +149,7 @@ pub struct ExchangeTasks {
     pub follower: FollowerSettings,
     /// The exports of all hosts. The receiver is notified only of real changes.
     pub exports: watch::Receiver<ExportsView>,
-    /// How far this host has converged, once that is known.
+    /// The convergence record to publish for this host. `None` until the agent first reports it.
     pub convergence: watch::Sender<Option<ConvergenceRecord>>,
     /// The state of this host's own exports.
     pub published: watch::Receiver<PublishView>,
@@ -159,10 +160,10 @@ pub struct ExchangeTasks {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Starts the exchange of `host` over `store`. `state_dir` holds the exports of the last run and
-/// the agent's identity. With this identity, an agent that restarts within 60 s keeps its presence.
-/// With `noop`, nothing is written. `granted` includes the revision at which etcd authentication
-/// was enabled: older records are written again.
+/// Starts the exchange of `host` over `store`. `state_dir` holds the cached exports and the agent's
+/// identity. With this identity, an agent that restarts within 60 s keeps its presence. With
+/// `noop`, nothing is written. `granted` includes the revision at which etcd authentication was
+/// enabled. The publisher rewrites its records from before that revision.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,
@@ -187,7 +188,7 @@ pub fn start(
             (store.clone(), host.clone(), cancel.clone(), state_dir.clone());
         let (wanted, seen, granted) = (wanted.clone(), exports.clone(), granted.clone());
         async move {
-            // A standalone agent's store starts empty, so data of an earlier run does not match it.
+            // A standalone agent's store starts empty, so that agent does not use cached exports.
             let lasts = store.leases_expire();
             let cached = if lasts { cache::read(&folder).await } else { None };
             let known = cached.as_ref().map(|cached| cached.known);

@@ -11,11 +11,11 @@ use zeroize::Zeroizing;
 use crate::seal::PrivateKey;
 use crate::state_file::{self, Survives};
 
-/// The file in the state directory.
+/// The name of the key file in the state directory.
 const FILE: &str = "seal.key";
 
-/// Reads the key, or creates one if it is missing or damaged. A key that cannot be saved is used
-/// for one run. Returns `None` if the system has no random numbers.
+/// Reads the key, or creates one if it is missing or damaged. A key that cannot be saved lasts only
+/// until the agent exits. Returns `None` if the system cannot provide random numbers.
 pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     let path = state_dir.join(FILE);
     match std::fs::read_to_string(&path).map(Zeroizing::new) {
@@ -30,7 +30,7 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot read the private key for seals, using a temporary one"
+                "cannot read the private key for sealed exports, using a temporary key"
             );
             return new_key();
         }
@@ -38,7 +38,7 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     let key = new_key()?;
     let write = || state_file::write(&path, key.expose().as_bytes(), Survives::PowerFailure);
     if let Err(error) = std::fs::create_dir_all(state_dir).and_then(|()| write()) {
-        tracing::warn!(path = %path.display(), %error, "cannot save the private key for seals");
+        tracing::warn!(path = %path.display(), %error, "cannot save the key for sealed exports");
     }
     Some(key)
 }
@@ -48,7 +48,7 @@ fn new_key() -> Option<Arc<PrivateKey>> {
     match getrandom::fill(&mut *seed) {
         Ok(()) => Some(Arc::new(PrivateKey::new(seed))),
         Err(error) => {
-            tracing::error!(%error, "no random numbers: other hosts cannot seal for this host");
+            tracing::error!(%error, "cannot generate a key, so sealed exports are unavailable");
             None
         }
     }

@@ -1,9 +1,10 @@
 //! Keeps this host's presence and exports in the store up to date.
 //!
-//! It compares the store with the wanted exports, makes the next change, and waits until the store
-//! reports it. This also repairs keys that others have changed.
+//! The publisher compares the store with the desired exports, makes one change, and waits until the
+//! watch reports that change. This loop also repairs keys that other clients have changed.
 //!
-//! It publishes nothing while another agent uses this host name, and writes nothing with `--noop`.
+//! The publisher publishes nothing while another agent uses this host name, and writes nothing with
+//! `--noop`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -34,7 +35,8 @@ use crate::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
 const TTL: Duration = Duration::from_secs(60);
 /// The time between two refreshes of the lease. It allows three attempts before the lease expires.
 const REFRESH: Duration = Duration::from_secs(20);
-/// The pause after an error. The store does not report when it can be written again.
+/// The pause after an error. The publisher has to poll, because no event signals that the store
+/// accepts writes again.
 const RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two records about this host's convergence.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,10 +58,10 @@ pub(super) struct Publisher {
     pub(super) view: watch::Sender<PublishView>,
 }
 
-/// Facts that this process knows in addition to the data in the store.
+/// The publisher's in-memory state.
 #[derive(Default)]
 struct PublisherState {
-    /// The store and its revision when this host's records were read last.
+    /// The store's ID and revision when this host's records were read last.
     seen: (Option<u64>, i64),
     /// The lease of this host's presence.
     lease: Option<LeaseId>,
@@ -85,7 +87,8 @@ struct PublisherState {
     converged_deploy: Option<u64>,
     /// When exports were last written, or were last waiting to be sealed.
     exported_at: Option<Instant>,
-    /// The number of lost connections when the convergence record was last confirmed in the store.
+    /// The value of `OwnRecords::losses` when the convergence record was last confirmed in the
+    /// store.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
@@ -94,7 +97,7 @@ struct PublisherState {
     key_error: Option<String>,
 }
 
-/// When to check again, if no event comes before.
+/// When to run the next step, unless an event arrives earlier.
 type NextLook = Option<Instant>;
 
 impl Publisher {
@@ -284,7 +287,7 @@ impl Publisher {
         if let Some(why) = why.as_ref().filter(|why| state.key_error.as_ref() != Some(*why)) {
             tracing::warn!(
                 error = %why,
-                "cannot publish the public key, retrying; other hosts need it to seal for this host"
+                "cannot publish the public key, retrying; this host cannot receive sealed exports"
             );
         }
         state.key_error = why;
@@ -310,8 +313,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes this host's convergence record if its presence still has `revision`. The rate of
-    /// writes is limited, since a host can switch often between idle and busy.
+    /// Writes this host's convergence record if the host's presence key is still at `revision`. The
+    /// rate of writes is limited, since a host can switch often between idle and busy.
     async fn write_convergence(
         &self,
         state: &mut PublisherState,
@@ -332,15 +335,16 @@ impl Publisher {
                 state.busy_since = state.busy_since.or(Some(now)).filter(|_| !record.converged);
                 let has_switched = state.converged_deploy != record.deploy_id();
                 let due = match state.busy_since.filter(|_| before.converged) {
-                    // Most deploys finish within the delay, and then one write is enough.
+                    // Delay the "busy" record after a new deploy. Most deploys finish within the
+                    // delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
                     // Report immediately that the host is busy again.
                     Some(_) if before.exports == record.exports => now,
                     // Delay the report if an export has changed. Otherwise all hosts would write at
                     // once, although most of them finish before anybody reads the records.
                     Some(since) => since + CONVERGENCE_DELAY,
-                    // A command waits for this record. After changed exports, the usual delay
-                    // applies, so that the other hosts can receive them first.
+                    // `quorate deploy` waits for this record, so write it now. But if this host has
+                    // just changed its exports, give the other hosts time to receive them first.
                     None if has_switched && record.converged => {
                         state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
                     }
@@ -372,7 +376,7 @@ impl Publisher {
         Ok(None)
     }
 
-    /// Refreshes the lease when it is due. Removes a lease that has expired.
+    /// Refreshes the lease when it is due. Forgets a lease that has expired.
     async fn keep_alive(&self, state: &mut PublisherState) -> Result<NextLook, StoreError> {
         let Some((lease, at)) = state.lease.zip(state.refresh) else { return Ok(None) };
         if Instant::now() < at {
@@ -386,8 +390,8 @@ impl Publisher {
         Ok(state.refresh)
     }
 
-    /// Writes this host's presence and its exports together, so that others never see exports of an
-    /// earlier run.
+    /// Writes this host's presence and its exports together, so that other hosts never see outdated
+    /// exports from before a restart.
     async fn claim(
         &self,
         state: &mut PublisherState,
@@ -515,7 +519,7 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // A claim changes the presence, so `guard` no longer holds after it.
+        // Skip the cleanup when writing the presence key: after that write, `guard` fails.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());
@@ -536,7 +540,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Reports how many exports are in the store, and how many of them keep an older version.
+    /// Reports how many exports are in the store, and how many of those are older versions whose
+    /// resource has not run yet.
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
         self.update_view(PublishView { exports, stays, messages, retrying: false });
     }

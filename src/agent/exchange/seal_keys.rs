@@ -1,5 +1,6 @@
 //! Follows the public keys that hosts publish for sealing. Until this host seals an export, it
-//! follows only its own key. Otherwise, each new host would cause an event on all others.
+//! follows only its own key. If every host followed all keys, each new host would cause an event on
+//! all other hosts.
 //!
 //! Keys stay known while the store is unavailable.
 

@@ -1,5 +1,5 @@
-//! Seals this host's exports, and publishes its own public key. Exports are sealed again if a key
-//! changes. Nothing is sealed before the keys of all hosts have been read.
+//! Seals this host's exports, and publishes the host's public key. Exports are sealed again if a
+//! key changes. Nothing is sealed before the keys of all hosts have been read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Follows the site data in the store: labels, decommissioned hosts, and the policy.
 //!
-//! It reports nothing before it has all data, from the store or from an earlier run. The data stays
-//! known while the store is unavailable.
+//! The first report is sent once all data has been read, from the store or from the cache file. The
+//! last data is kept while the store is unavailable.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ use crate::store::follow::{FollowEvent, follow};
 use crate::store::read_only::ReadOnlyStore;
 use crate::store::{Change, Entry, PREFIX, Store};
 
-/// The file in the state directory.
+/// The file in the state directory that caches the site data.
 const FILE: &str = "site.json";
 /// The pause before the next check of etcd authentication, if the last check failed.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
 /// The pause after a change to hosts or to the policy, to combine several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
-/// Follows the site data while the receiver exists, starting with the data of an earlier run.
-/// `cluster` checks whether etcd authentication is enabled. The record in the store does not prove
-/// that, since any client could have written it.
+/// Follows the site data while the receiver exists, starting with the cached data. `cluster` checks
+/// whether etcd authentication is enabled. The store also has a record that says so, but any client
+/// could have written that record.
 pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,
@@ -44,7 +44,7 @@ pub(crate) fn start(
     let mut hosts = follow(Arc::clone(store), &hosts_at);
     let mut policies = follow(Arc::clone(store), &policy_at);
     let mut asked = cluster.is_some().then(|| follow(Arc::clone(store), &users::key()));
-    // A standalone agent's store starts empty, so data of an earlier run does not match it.
+    // A standalone agent's store starts empty, so that agent uses no cache file.
     let file = store.leases_expire().then(|| state_dir.join(FILE));
     tokio::spawn(async move {
         let mut known = read_file(file.as_deref()).await;
@@ -100,7 +100,7 @@ pub(crate) fn start(
     granted
 }
 
-/// Reads the data of an earlier run, for a start without the store.
+/// Reads the cached site data, so that the agent can start without the store.
 async fn read_file(file: Option<&Path>) -> SiteRecords {
     let Some(file) = file else { return SiteRecords::default() };
     match tokio::fs::read(file).await {
@@ -109,7 +109,7 @@ async fn read_file(file: Option<&Path>) -> SiteRecords {
     }
 }
 
-/// Writes the data for the next run.
+/// Caches the site data for the next start of the agent.
 async fn write_file(file: Option<&Path>, known: &SiteRecords) {
     let (Some(file), Some(bytes)) = (file, known.keep()) else { return };
     let written = write_from_task(file, bytes, Survives::Restart);
@@ -144,8 +144,8 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
     }
 }
 
-/// Updates the etcd permissions of all hosts after changes to hosts, labels or the policy, if this
-/// agent may do that.
+/// Updates the etcd permissions of all hosts after changes to hosts, labels or the policy. Does
+/// nothing unless this agent may grant permissions.
 pub(crate) fn keep_permissions(requests: SiteRequests) {
     let Some(cluster) = requests.cluster.clone() else { return };
     let mut granted = requests.granted.clone();
@@ -194,7 +194,7 @@ pub(crate) fn depends_on_labels(program: &Program) -> bool {
         || program.collect.iter().any(rule)
 }
 
-/// The store for resources. A decommissioned host cannot write it.
+/// Returns the store that resources use. It is read-only if this host is decommissioned.
 pub(crate) fn writable_store(
     store: &Arc<dyn Store>,
     site: &Site,

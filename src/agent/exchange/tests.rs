@@ -131,7 +131,7 @@ fn published(name: &str, content: &str) -> WantedExport {
     WantedExport::plain("default", "file", name, fields)
 }
 
-/// The interest of a host with a collect rule for each of these kinds.
+/// The subscriptions of a host that has a collect rule for each of these kinds.
 fn interest(name: &str, kinds: &[&str]) -> Interest {
     let rule = |kind: &&str| CollectRule::Legacy {
         kind: (*kind).to_owned(),
@@ -290,7 +290,7 @@ async fn quick_restart_writes_nothing() {
     let one = site.start("h1", &[published("a", "1")]);
     sleep(Duration::from_secs(120)).await;
     assert_eq!(site.revision().await, revision, "nothing was written");
-    assert_eq!(site.store.tried.lock().unwrap().len(), tried, "nor tried");
+    assert_eq!(site.store.tried.lock().unwrap().len(), tried, "no write was attempted");
     assert!(!seen.has_changed().unwrap());
     shows(&two, &["h1 a 1"]).await;
     assert_eq!(one.published.borrow().exports, 1);
@@ -646,7 +646,7 @@ async fn changes_of_several_kinds_appear_together() {
                 if now == wanted {
                     return;
                 }
-                assert_eq!(now[0].replace('a', "k"), now[1], "a mix");
+                assert_eq!(now[0].replace('a', "k"), now[1], "the view mixes old and new exports");
                 seen.changed().await.unwrap();
             }
         };
@@ -672,14 +672,14 @@ async fn large_export_is_fetched_only_by_matching_hosts() {
     one.publish.send_replace(Some(vec![published("big", &shorter), published("a", "1")]));
     let gone = async {
         while names(&seen.borrow_and_update()) != ["h1 a 1", &format!("h1 big {shorter}")] {
-            assert_eq!(names(&two.exports.borrow()).len(), 2, "the earlier one stays meanwhile");
+            assert_eq!(names(&two.exports.borrow()).len(), 2, "the old export stays meanwhile");
             seen.changed().await.unwrap();
         }
     };
     timeout(PATIENCE, gone).await.unwrap();
     sleep(Duration::from_secs(5)).await;
     let left = site.store.inner.range("/quorate/1/xb/").await.unwrap().entries;
-    assert_eq!(left.len(), 1, "pieces of the old one are removed");
+    assert_eq!(left.len(), 1, "the parts of the old content are removed");
     let tried = site.store.tried.lock().unwrap();
     let size = |op: &Op| match op {
         Op::Put { key, value, .. } => key.len() + value.len(),
@@ -723,7 +723,7 @@ async fn forged_record_with_too_much_data_is_not_fetched() {
         };
         view.exports.iter().any(broken)
     };
-    // An unreadable record exists only while its host is present, so write a presence as well.
+    // An unreadable record is ignored unless its host is present, so write a presence key too.
     let lives = Op::Put {
         key: keys::presence(&host("evil")),
         value: crate::exchange::records::host::Presence::new("i", "s").encode(),
@@ -793,7 +793,7 @@ async fn export_with_a_duration_outlives_its_host() {
     shows(&two, &["h1 short 1"]).await;
     sleep(Duration::from_secs(5)).await;
     let left = site.store.inner.range("/quorate/1/s/h1/").await.unwrap().entries;
-    assert_eq!(left, [], "no export needs it");
+    assert_eq!(left, [], "no export needs the long lease");
     drop(one);
 }
 
@@ -821,7 +821,7 @@ async fn collected_exports_survive_a_restart_without_the_store() {
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1"]).await;
     assert_eq!(two.exports.borrow().state, StoreState::Stale);
-    assert!(two.exports.borrow().since.is_some(), "stale since");
+    assert!(two.exports.borrow().since.is_some(), "the view records when it became stale");
     site.store.gone.send_replace(false);
     is(&two, StoreState::Live).await;
     shows(&two, &["h1 a 1"]).await;
@@ -898,12 +898,12 @@ async fn sealed_export_waits_for_keys_and_follows_their_changes() {
     sleep(Duration::from_secs(30)).await;
     assert_eq!(one.published.borrow().exports, 1);
     assert_eq!(site.revision().await, revision, "nothing is written");
-    assert_eq!(site.store.tried.lock().unwrap().len(), tried, "nor tried");
+    assert_eq!(site.store.tried.lock().unwrap().len(), tried, "no write was attempted");
     two.stop(false).await;
     std::fs::remove_file(site.folder.path().join("h2/seal.key")).unwrap();
     let _two = site.start("h2", &[]);
     sleep(Duration::from_secs(30)).await;
-    assert_ne!(sealed(&site, &["h2", "h3"]).await.unwrap(), both, "for the new key");
+    assert_ne!(sealed(&site, &["h2", "h3"]).await.unwrap(), both, "sealed for the new key");
     one.publish.send_replace(Some(vec![published("a", "open")]));
     shows(&one, &["h1 a open"]).await;
     one.publish.send_replace(Some(vec![sealed_for(&["h9"], "secret")]));

@@ -1,8 +1,8 @@
 //! Implements `--durable`: the agent does not report convergence before all changes are on the
 //! disks.
 //!
-//! It calls syncfs(2) once for each file system, on a separate thread. Changes during a call need
-//! another call.
+//! The agent calls syncfs(2) once for each file system, on a separate thread. Changes during a call
+//! need another call.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -36,14 +36,14 @@ struct Unsynced {
     begun: bool,
     /// Whether a sync is running.
     busy: bool,
-    /// Why changes may be lost.
+    /// The error of a failed sync, after which changes may be lost.
     failure: Option<String>,
 }
 
 impl Unsynced {
-    /// Records the end of a run. A failed run may have written something. Until the first sync, an
-    /// unchanged resource counts as well, since an earlier agent may have written it without a
-    /// sync.
+    /// Records the end of a run. Its directory needs a sync if the run changed something or failed,
+    /// since a failed run may also have written. Before the first sync, the directory of an
+    /// unchanged resource needs one too, since the previous agent may have left unsynced data.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
@@ -57,8 +57,8 @@ impl Unsynced {
         }
     }
 
-    /// Returns the directories to sync, if nothing else is running. Then one call covers all
-    /// changes.
+    /// Returns the directories to sync, or `None` while a resource or another sync is running.
+    /// Waiting lets one sync cover all changes.
     fn begin(&mut self, at_rest: bool) -> Option<BTreeSet<PathBuf>> {
         if !at_rest || self.busy || self.failure.is_some() || self.folders.is_empty() {
             return None;
@@ -96,7 +96,7 @@ impl DiskSync {
         self.unsynced.is_done()
     }
 
-    /// Why changes may be lost.
+    /// The error of a failed sync, after which changes may be lost.
     pub(crate) fn failure(&self) -> Option<&String> {
         self.unsynced.failure.as_ref()
     }
@@ -219,7 +219,7 @@ mod tests {
         assert!(!unsynced.is_done());
         assert_eq!(unsynced.begin(false), None, "more may be written");
         assert_eq!(unsynced.begin(true).map(|all| all.len()), Some(2));
-        assert!(!unsynced.is_done() && unsynced.begin(true).is_none(), "it is under way");
+        assert!(!unsynced.is_done() && unsynced.begin(true).is_none(), "a sync is running");
         assert_eq!(after(&mut unsynced, &changed(), &file("/srv/a")), [""; 0], "one at a time");
         unsynced.ended(Ok(()));
         assert!(!unsynced.is_done(), "changes during a sync need another sync");

@@ -1,7 +1,8 @@
 //! Detects resources that another program or host keeps changing back. Their runs are delayed, and
 //! the conflict is reported once.
 //!
-//! A resource that changes its own watched files looks the same, and is delayed as well.
+//! A resource that changes its own watched files cannot be distinguished from such a conflict, so
+//! its runs are delayed too.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ use crate::ident::ResourceId;
 
 /// Runs that follow a change within this time count as a conflict.
 const SOON: Duration = Duration::from_millis(200);
-/// Number of runs in a conflict that start without a delay. A person who deletes a file repeatedly
-/// still gets immediate repairs.
+/// Number of runs in a conflict that start without a delay. The number is high, so that a person
+/// who deletes a file repeatedly still gets immediate repairs.
 const FREE: u32 = 200;
 /// First delay. It doubles with each further run.
 const DELAY_MIN: Duration = Duration::from_millis(100);
@@ -43,8 +44,8 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Time after which the count restarts. It allows for a conflict with another agent, which also
-    /// delays its runs.
+    /// Time after which the count restarts. The time is longer after a repair, because the other
+    /// side may be an agent that also delays its runs.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -182,7 +183,7 @@ mod tests {
             (vec![], None),
             "an edited resource starts a new count"
         );
-        assert_eq!(reported(2, Ended::Repaired, 30, 61), (vec![], None), "seldom enough");
+        assert_eq!(reported(2, Ended::Repaired, 30, 61), (vec![], None), "repairs are far apart");
         assert_eq!(reported(2, Ended::Busy, 30, 1), (vec![], None), "nobody changed anything back");
     }
 }

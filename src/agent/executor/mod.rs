@@ -101,7 +101,7 @@ pub(super) struct RunSurroundings {
     pub(super) store: Arc<dyn Store>,
     /// The graph includes everything that this host collects from others.
     pub(super) is_graph_whole: bool,
-    /// Whether runs may assume that a path outside the graph belongs to no resource.
+    /// Whether a purge may assume that a path which the graph does not name is unmanaged.
     pub(super) is_graph_sure: bool,
 }
 
@@ -109,11 +109,11 @@ pub(super) struct RunSurroundings {
 pub(super) struct EventSources {
     /// Events of watched paths. `None` once the watcher has ended.
     pub(super) paths: Option<mpsc::Receiver<WatchEvent>>,
-    /// Watched commands.
+    /// Events of watched commands.
     pub(super) commands: CommandEvents,
-    /// Keys that resources manage.
+    /// Changes to the store keys that resources manage.
     pub(super) keys: mpsc::Receiver<FollowEvent>,
-    /// The store has not answered since it last reported keys.
+    /// The connection to the store was lost, and no key changes have arrived since.
     pub(super) is_store_lost: bool,
 }
 
@@ -139,20 +139,20 @@ struct Awaited {
     removals: BTreeSet<ResourceId>,
 }
 
-/// News for other parts of the agent.
+/// Events that the executor has recorded for other parts of the agent.
 #[derive(Debug, Default)]
 pub(super) struct ExecutorNews {
     /// Removals that were carried out.
     pub(super) removed: Vec<ResourceId>,
     /// The graph file may have changed.
     pub(super) is_graph_file_touched: bool,
-    /// Events of files are no longer reported.
+    /// The file watcher has stopped, so file changes are no longer reported.
     pub(super) has_watcher_ended: bool,
-    /// Written files may not survive a power failure.
+    /// A disk sync failed, so written files may not survive a power failure.
     pub(super) has_sync_failed: bool,
 }
 
-/// Something happened on this machine, or to the keys that resources manage.
+/// An event on this machine, or a change to the store keys that resources manage.
 pub(super) enum ExecutorEvent {
     RunsEnded(Vec<RunEnd>),
     Touched(Vec<WatchEvent>),
@@ -203,7 +203,8 @@ impl Executor {
         }
     }
 
-    /// Handles an event. [`Executor::take_news`] returns the news for other parts of the agent.
+    /// Handles an event. [`Executor::take_news`] then returns any results that concern other parts
+    /// of the agent.
     pub(super) async fn take(&mut self, event: ExecutorEvent) {
         match event {
             ExecutorEvent::RunsEnded(all) => {
@@ -227,7 +228,7 @@ impl Executor {
         }
     }
 
-    /// Returns the news since the last call.
+    /// Returns the events recorded since the last call.
     pub(super) fn take_news(&mut self) -> ExecutorNews {
         std::mem::take(&mut self.news)
     }
@@ -242,7 +243,7 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Reports when each of these resources has been removed.
+    /// Sets the resources whose removal is to be reported in [`ExecutorNews::removed`].
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -310,13 +311,13 @@ impl Executor {
         self.feed(Event::Graph(graph)).await;
     }
 
-    /// Whether the runs of any resource depend on other resources in the graph.
+    /// Whether any resource depends on the set of managed paths, as a directory with `purge` does.
     pub(super) fn depends_on_managed_paths(&self) -> bool {
         let mut vertices = self.running.graph.vertices.values();
         vertices.any(|one| one.resource.depends_on_managed_paths())
     }
 
-    /// Runs the resources that depend on other resources in the graph.
+    /// Reruns the resources that depend on the set of managed paths.
     pub(super) async fn managed_paths_changed(&mut self) {
         self.touch_all(|one| one.depends_on_managed_paths()).await;
     }
@@ -364,8 +365,8 @@ impl Executor {
     }
 
     /// Handles a file that another program is writing or has truncated. Only a resource that
-    /// manages the content is checked now. A resource that only reads the file waits until it is
-    /// complete.
+    /// manages the content is checked now. A resource that only reads the file waits until the
+    /// writer has finished.
     async fn written(&mut self, watch: u64) {
         const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
         let Some(vertex) = self.watches.managing(watch).cloned() else { return };
@@ -460,7 +461,7 @@ impl Executor {
                 self.runs.late.extend(late.map(|limit| (run, limit)));
                 return self.cancel(run);
             }
-            // A time beyond the clock's range never comes.
+            // If the time overflows the clock, set no timer.
             Command::WakeAt(at) => {
                 self.engine_says.wake_at = self.clock.start.checked_add(at.0);
             }
@@ -470,8 +471,8 @@ impl Executor {
         None
     }
 
-    /// Starts a run with the values that it receives. Returns an event for the engine if the start
-    /// causes one.
+    /// Starts a run with the values that it receives. Returns an event for the engine if the
+    /// received values are invalid, or if they break or repair the resource's watch.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;

@@ -55,8 +55,8 @@ impl Executor {
         tracing::warn!("{id} was changed back {times} times in a row: {rival}");
     }
 
-    /// Returns a hint about the likely cause of a conflict. Only a resource whose fields alone
-    /// define its state has such a hint.
+    /// Returns a hint about the likely cause of a conflict. There is no hint if the desired state
+    /// also depends on other input, such as received values.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)
@@ -72,7 +72,7 @@ impl Executor {
         let wanted =
             wanted.find_map(|one| reasons.get_key_value(&*one.key).filter(|_| one.from == *id));
         if let Some((key, why)) = wanted {
-            tracing::warn!("{id}: cannot send its `{key}` to other resources: it {why}");
+            tracing::warn!("{id}: cannot send `{key}` to other resources: the value {why}");
         }
     }
 

@@ -11,13 +11,13 @@ use super::Executor;
 use crate::ident::ResourceId;
 use crate::state_file::{Survives, write_from_task};
 
-/// The file in the state directory.
+/// The file in the state directory that holds the pending refreshes.
 const FILE: &str = "refreshes.json";
 
 /// Kind and name of the changed resource, then kind and name of the resource to refresh.
 type Line = [String; 4];
 
-/// Reads and removes the refreshes of the previous run.
+/// Reads the refreshes that were saved at the last stop, and deletes their file.
 pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
     let path = state_dir.join(FILE);
     let Ok(bytes) = std::fs::read(&path) else { return Vec::new() };
@@ -25,7 +25,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot remove the file with refreshes of the last run, ignoring them"
+            "ignoring the saved refreshes, because their file cannot be removed"
         );
         return Vec::new();
     }

@@ -19,7 +19,7 @@ struct Built {
 #[derive(Default)]
 pub(crate) struct ReceivedValues {
     built: HashMap<VertexId, Built>,
-    /// Values that other resources do not send, and why.
+    /// For each sending resource, the values that it could not send and the reasons.
     withheld: HashMap<ResourceId, Withheld>,
 }
 
@@ -27,12 +27,12 @@ pub(crate) struct ReceivedValues {
 pub(crate) struct ResourceForRun {
     /// The resource, or why the kind rejects the received values.
     pub(crate) result: Result<Arc<dyn Resource>, String>,
-    /// Whether its watches have changed.
+    /// Whether the received values changed the resource's watches, which must then be set again.
     pub(crate) rearm: bool,
 }
 
 impl ReceivedValues {
-    /// Returns the resource of a vertex with these received values.
+    /// Returns the resource of a vertex, built with these received values.
     pub(crate) fn resource(
         &mut self,
         id: &VertexId,
@@ -49,7 +49,8 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // The watches that are set now. A rejected value did not change them.
+        // Find the watches that are set now. After a rejected value they are unknown, so they will
+        // be set again.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();
@@ -62,7 +63,7 @@ impl ReceivedValues {
     }
 
     /// Records the values that a run sent and withheld. Returns true if a value is newly withheld,
-    /// or for another reason than before.
+    /// or if the reason for withholding it has changed.
     pub(crate) fn record_sent(
         &mut self,
         from: &ResourceId,
@@ -88,8 +89,8 @@ impl ReceivedValues {
         self.withheld.remove(&id.resource);
     }
 
-    /// A replacement resource that reports which value is missing. `None` if every field has a
-    /// value.
+    /// Returns a placeholder resource that reports which value is missing. `None` if every field
+    /// has a value.
     fn waiting(&self, vertex: &Vertex, received: &Fields) -> Option<Arc<dyn Resource>> {
         let lacks = |field| !received.contains_key(field) && !vertex.fields.contains_key(field);
         let (field, one) = vertex.receives.iter().find(|(field, _)| lacks(field.as_str()))?;

@@ -1,6 +1,6 @@
 //! The queue of blocking runs that wait for a thread.
 //!
-//! The context of a run is created shortly before its thread takes it. Otherwise, ten thousand
+//! The context of a run is created only when the run leaves this queue. Otherwise, ten thousand
 //! waiting runs would need memory for ten thousand contexts.
 
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use crate::spec::Fields;
 /// loop hands over more.
 pub(crate) const READY: usize = 256;
 
-/// A run that the engine has commanded.
+/// A run that the engine has requested.
 #[derive(Debug)]
 pub(crate) struct QueuedRun {
     pub(crate) vertex: VertexId,
@@ -24,8 +24,8 @@ pub(crate) struct QueuedRun {
     pub(crate) received: Fields,
 }
 
-/// Waiting runs, sorted by their IDs. The graph limits their number, since a resource has one run
-/// at a time.
+/// Waiting runs, sorted by their IDs. The queue needs no limit, since each resource has at most one
+/// run at a time.
 #[derive(Debug, Default)]
 pub(crate) struct RunQueue(VecDeque<QueuedRun>);
 
@@ -39,7 +39,7 @@ impl RunQueue {
     fn next(&mut self) -> Option<QueuedRun> {
         let next = self.0.pop_front();
         if self.0.is_empty() {
-            // Free the memory, since so many runs rarely wait at once.
+            // Release the spare capacity, since the queue is rarely long.
             self.0.shrink_to(READY);
         }
         next
@@ -47,8 +47,8 @@ impl RunQueue {
 }
 
 impl Executor {
-    /// Starts a run, or queues it if the threads have enough to do. Returns an event for the
-    /// engine, if the start causes one.
+    /// Starts a run, or queues it if the thread pool is full. The caller must send a returned event
+    /// to the engine.
     pub(super) async fn start_or_queue(&mut self, waiting: QueuedRun) -> Option<Event> {
         let found = self.engine.vertex(&waiting.vertex);
         let blocks = found.is_some_and(|found| found.resource.blocks());

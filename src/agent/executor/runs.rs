@@ -30,13 +30,13 @@ pub(crate) struct RunEnd {
     pub(crate) resource: Arc<dyn Resource>,
     /// The outcome, or the error.
     pub(crate) result: Result<Outcome, String>,
-    /// Values for other resources.
+    /// The values that the run sends to other resources.
     pub(crate) sent: Fields,
-    /// Values that are not sent, and why.
+    /// The values that the run could not send, with the reasons.
     pub(crate) withheld: Withheld,
     /// Whether another resource triggered the run.
     pub(crate) refreshed: bool,
-    /// The duration, without the delay before the run.
+    /// How long the run took, excluding any delay before its start.
     pub(crate) took: Duration,
     /// The span for log lines about this run.
     pub(crate) span: tracing::Span,
@@ -78,8 +78,9 @@ impl Runs {
         self.pool.set_loop(turn);
     }
 
-    /// Starts a run. `timeout` is the run's time limit, which also limits the delay before it.
-    /// [`Runs::cancel`] cancels the run through a new token in `context`.
+    /// Starts a run. `timeout` is the run's time limit. If the resource is flapping, the run is
+    /// delayed by at most a quarter of that limit. The cancellation token in `context` is replaced
+    /// by one that [`Runs::cancel`] triggers.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,
@@ -210,7 +211,7 @@ fn cancelled() -> std::thread::Result<Result<Outcome, String>> {
     Ok(Err("cancelled".to_owned()))
 }
 
-/// Collects the result of a run. A panic in the code of a kind fails only this run.
+/// Collects the result of a run. A panic in the code of a resource kind fails only this run.
 fn finish(
     vertex: VertexId,
     run: RunId,
@@ -227,8 +228,8 @@ fn finish(
     RunEnd { vertex, run, resource, result, sent, withheld, refreshed, took, span }
 }
 
-/// The span of a run. It has the highest level, so that every log line of the run includes its
-/// fields. The text log filters the span out by its target.
+/// The tracing span of a run. Its level is ERROR, so that its fields are attached to the run's log
+/// lines at every log level. The text log format hides the span by filtering on its target.
 fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     tracing::error_span!(
         target: crate::agent::RUN_TARGET,
@@ -262,7 +263,7 @@ mod tests {
         }
 
         async fn run(&self, _: &Context) -> Result<Outcome, String> {
-            panic!("as a defect in a kind would");
+            panic!("simulated bug in a resource kind");
         }
     }
 

@@ -26,15 +26,16 @@ pub(super) struct GraphFile {
     rules: Option<PathBuf>,
     pub(super) source: Arc<ParsedFile>,
     read: PendingRead,
-    /// Why the newest text is rejected. The previous graph keeps running.
+    /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// The digest of the exports at the time when the newest text failed to compile.
+    /// The digest of the exports at the time when the newest version of the file failed to compile.
     pub(super) refused_with: Option<String>,
-    /// The newest text was rejected, and the previous program is active again.
+    /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,
-    /// The current read is a retry of a rejected text.
+    /// The current read is a retry of a rejected file.
     retries: bool,
-    /// The deploy that was rejected last. It may be accepted with other exports.
+    /// The deploy that was rejected last. It is kept because it may compile once the exports
+    /// change.
     pub(super) candidate: Option<ParsedFile>,
 }
 
@@ -183,7 +184,8 @@ impl GraphFile {
         }
     }
 
-    /// Restores the previous version after a rejected change. Returns false if there is none.
+    /// Restores the previous version after a rejected change. Returns false if no previous version
+    /// can be restored.
     pub(super) fn revert(&mut self, before: Option<Before>) -> bool {
         let source = match (before, &self.input) {
             (Some(Before::Source(source)), _) => Some(source),
@@ -208,7 +210,7 @@ impl GraphFile {
         self.refused_with = Some(exports);
     }
 
-    /// Reports why the newest text cannot be read, once for each reason.
+    /// Records that the file cannot be read or parsed, and logs the reason unless it is unchanged.
     pub(super) fn refuse_text(&mut self, refused: FileRefused) {
         self.retries = false;
         if self.error.as_ref() != Some(&refused.summary) {
@@ -218,8 +220,8 @@ impl GraphFile {
         self.error = Some(refused.summary);
     }
 
-    /// Retries a rejected text if the exports have changed since the rejection. `exports` is their
-    /// current digest.
+    /// Retries a rejected graph file if the exports have changed since the rejection. `exports` is
+    /// their current digest.
     pub(super) fn retry_with(&mut self, exports: &str) {
         let news = self.refused_with.as_ref().is_some_and(|with| with != exports);
         if self.is_reverted && news {
@@ -228,7 +230,7 @@ impl GraphFile {
         }
     }
 
-    /// Reads a rejected text again.
+    /// Reads the graph file again if its newest version failed to compile.
     pub(super) fn retry(&mut self) {
         if self.is_reverted {
             self.retries = true;
@@ -236,7 +238,7 @@ impl GraphFile {
         }
     }
 
-    /// Forgets a rejected deploy, and the read that would try it again.
+    /// Forgets a rejected deploy, and discards any retry of it that is under way.
     pub(super) fn forget_rejected(&mut self) {
         (self.candidate, self.refused_with) = (None, None);
         (self.is_reverted, self.retries) = (false, false);

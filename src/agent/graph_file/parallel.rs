@@ -1,6 +1,7 @@
 //! Parses a large graph file with several threads.
 //!
-//! It reports no errors. If it returns `None`, the caller has to parse the whole text.
+//! This module reports no parse errors. If `read` returns `None`, the caller has to parse the text
+//! in one piece.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,8 +10,8 @@ use std::thread;
 use crate::graph::{PathOf, Program};
 use crate::yaml::{self, Part, Piece, Seams};
 
-/// The size of a piece. A parsed piece takes ten times as much memory, and smaller pieces cost more
-/// time than they save.
+/// The size of a piece. Larger pieces cost memory, since a parsed piece needs ten times the size of
+/// its text. With smaller pieces, the overhead exceeds the time saved.
 const PIECE_BYTES: usize = 16 << 10;
 
 /// The maximum number of threads.
@@ -47,7 +48,7 @@ struct Work<'a> {
     pieces: &'a [Piece<'a>],
     path_of: PathOf<'a>,
     next: AtomicUsize,
-    /// Whether a piece could not be parsed, so that the others are not needed.
+    /// Whether a piece could not be parsed. If so, the threads skip the remaining pieces.
     has_failed: AtomicBool,
 }
 

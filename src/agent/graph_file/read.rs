@@ -1,6 +1,6 @@
 //! Reads and parses the graph file. A file with an error is rejected as a whole.
 //!
-//! Files beyond the size limit are rejected, and so are named pipes and devices, since reading them
+//! Files beyond the size limit are rejected. So are named pipes and devices, since reading them
 //! could block the agent for ever. Streams that the user passes explicitly, such as standard input,
 //! are allowed.
 
@@ -23,7 +23,7 @@ use crate::yaml::{self, Edit, Seams, TEXT_BYTES_MAX};
 /// A parsed graph file.
 #[derive(Clone, Debug)]
 pub(crate) struct ParsedFile {
-    /// The text, to detect changes.
+    /// The file's content, kept to detect changes.
     pub(crate) text: String,
     /// The parsed program.
     pub(crate) program: Arc<Program>,
@@ -34,7 +34,7 @@ pub(crate) struct ParsedFile {
 }
 
 impl ParsedFile {
-    /// The result without a graph file: a graph without resources.
+    /// Returns a graph without resources, for an agent that has no graph file.
     pub(crate) fn empty() -> Self {
         let program = Program { name: "empty".to_owned(), ..Program::default() };
         ParsedFile::new(String::new(), program, Seams::default())
@@ -106,7 +106,7 @@ pub(crate) fn of_directory(
     Ok((source, warnings))
 }
 
-/// Appends further rules. `name` is the file that they come from.
+/// Appends collect rules to the program. `name` is the file that they come from.
 fn append_rules(
     source: &mut ParsedFile,
     rules: Vec<CollectRule>,
@@ -236,13 +236,13 @@ fn parse_with(
     }
 }
 
-/// Parses a text that was valid before.
+/// Parses an earlier, valid version of the graph file, in order to restore it.
 pub(crate) fn of_text(path: &Path, text: String) -> Option<ParsedFile> {
     parse(path, text).ok().map(|(source, _)| source)
 }
 
-/// Replaces the relative paths of input files, and removes the positions of fields, which only
-/// error messages need. Returns the mistakes.
+/// Resolves the relative paths of input files, and returns any errors. Also drops the source
+/// positions of fields, which only error messages need.
 pub(crate) fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec<Diagnostic> {
     let mut mistakes = Vec::new();
     for resource in resources {
@@ -256,11 +256,13 @@ pub(crate) fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec
 fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
     if is_stream(path) || devices {
-        return Err(format!("{relative} is relative, and this graph has no directory"));
+        return Err(format!(
+            "{relative} is relative, but the graph comes from a stream, /dev or /proc"
+        ));
     }
     let place = std::path::absolute(path).map_err(|why| why.to_string())?;
     let folder = place.parent().unwrap_or(Path::new("/")).to_str();
-    let folder = folder.ok_or("the directory of the graph file has no UTF-8 name")?;
+    let folder = folder.ok_or("the path of the graph file's directory is not valid UTF-8")?;
     Ok(format!("{}/{relative}", folder.trim_end_matches('/')))
 }
 
@@ -311,8 +313,8 @@ fn read_stream(path: &Path) -> Result<String, String> {
     text(path, bytes)
 }
 
-/// Reads a graph file. The error is a sentence that begins with the file's name. It waits for a
-/// writer only if the path is a stream, and reads no more than the size limit.
+/// Reads a graph file. The error is a sentence that begins with the file's name. The function waits
+/// for a writer only if the path is a stream, and reads no more than the size limit.
 pub fn read(path: &Path) -> Result<String, String> {
     if is_stream(path) {
         return read_stream(path);
@@ -334,7 +336,7 @@ pub fn read(path: &Path) -> Result<String, String> {
     let limit = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
     let mut bytes = Vec::with_capacity(room(about.len().min(limit)));
     if about.len() <= limit {
-        // The file may grow while it is read.
+        // Limit the read too, since the file may have grown after the size check.
         let read = file.take(limit.saturating_add(1)).read_to_end(&mut bytes);
         read.map_err(|failure| cannot(&failure))?;
     }
@@ -349,7 +351,7 @@ fn too_large(path: &Path) -> String {
     )
 }
 
-/// Converts the content of a graph file to text. Rejects too large files and invalid UTF-8.
+/// Converts the content of a graph file to text. Rejects oversized files and invalid UTF-8.
 pub(crate) fn text(path: &Path, bytes: Vec<u8>) -> Result<String, String> {
     let cannot = |why: &str| format!("{} cannot be read: {why}", path.display());
     if bytes.len() > TEXT_BYTES_MAX {
@@ -367,7 +369,7 @@ fn room(length: u64) -> usize {
     usize::try_from(length).unwrap_or(0).saturating_add(32)
 }
 
-/// The type of a file that is not a regular one.
+/// Names the file type for an error message. Returns `None` for a regular file.
 fn irregular(kind: std::fs::FileType) -> Option<&'static str> {
     match kind {
         _ if kind.is_file() => None,
@@ -408,9 +410,9 @@ mod tests {
         );
         std::fs::write(&file, one("b")).expect("a file");
         let Ok(FileChange::Whole(new, _)) = load_again(&file, None, &source) else {
-            panic!("another one")
+            panic!("the change was not detected")
         };
         assert_eq!(new.text, one("b"));
-        assert_eq!(new.text.capacity(), new.text.len() + 32, "no more room than it needs");
+        assert_eq!(new.text.capacity(), new.text.len() + 32, "the buffer is not oversized");
     }
 }

@@ -24,7 +24,7 @@ use crate::metrics::{self, Cluster, Reading};
 
 /// How many clients are served at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 16;
-/// The longest request in bytes. This is the smallest limit that hyper accepts.
+/// The maximum size of a request in bytes. This is the smallest limit that hyper accepts.
 const REQUEST_BYTES_MAX: usize = 8192;
 /// The time limit for a connection.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -101,7 +101,7 @@ async fn answer(
         return text_response(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics\n");
     }
     if ![Method::GET, Method::HEAD].contains(request.method()) {
-        let mut refusal = text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n");
+        let mut refusal = text_response(StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD\n");
         refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refusal;
     }

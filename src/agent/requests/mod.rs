@@ -1,4 +1,5 @@
-//! Answers requests: the agent's socket, its status and metrics, and changes of the site.
+//! Answers client requests: for the agent's status and metrics, and for changes to host labels, the
+//! policy and other site data.
 
 pub mod metrics;
 pub mod site;
@@ -13,7 +14,7 @@ pub(super) use self::status::answer;
 /// Receives requests, and notifies clients of changes.
 pub(super) struct Requests {
     pub(super) socket: Socket,
-    /// Changes whenever an answer may have changed.
+    /// A counter that is incremented whenever watching clients may need an update.
     changes: watch::Sender<u64>,
 }
 

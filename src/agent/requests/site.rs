@@ -1,8 +1,8 @@
 //! Answers requests about the site data: hosts, labels, the policy, exports and etcd
 //! authentication.
 //!
-//! A change is written only if nobody has modified the data since it was read. Exports of a host
-//! that is present are not removed, since it would publish them again.
+//! A change is written only if nobody has modified the data since it was read. Exports of a running
+//! agent are not removed, since the agent would publish them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Refused(why) if why.contains("permission denied") => Refusal::Refused(
-                "this host has no permission to change this; run the command on a voter, see \
+                "this host has no permission for this change; run the command on a voter, see \
                  `quorate cluster status`"
                     .to_owned(),
             ),
@@ -59,7 +59,7 @@ impl From<StoreError> for Refusal {
 #[derive(Clone)]
 pub(crate) struct SiteRequests {
     pub(crate) store: Arc<dyn Store>,
-    /// The membership of this host, if it has one.
+    /// The handle for cluster operations. `None` on a standalone agent.
     pub(crate) cluster: Option<Operator>,
     /// The current site data.
     pub(crate) granted: watch::Receiver<Arc<Site>>,
@@ -68,8 +68,8 @@ pub(crate) struct SiteRequests {
 }
 
 impl SiteRequests {
-    /// Updates the status of the members and the convergence records, which no task follows
-    /// permanently. If that takes too long, the previous data stays.
+    /// Fetches the member status and the convergence records, since no background task watches
+    /// them. After a timeout, the previous data is kept.
     pub(crate) async fn refresh_status(&self) {
         let Some(cluster) = &self.cluster else { return };
         if cluster.look().await
@@ -194,14 +194,15 @@ impl SiteRequests {
             record.decommissioned = true;
             Ok(())
         };
-        // After this, the host gets no new certificate.
+        // Decommission the host first, so that it cannot get a new certificate after the
+        // revocation.
         self.change(&name, change).await?;
         self.forget(&name).await;
         let revoked = cluster.revoke(host).await.map_err(Refusal::Refused)?;
         Ok(Answer::Said(expelled(host, revoked)))
     }
 
-    /// Removes the record about the convergence of a host that is out of service.
+    /// Removes the convergence record of a decommissioned host.
     async fn forget(&self, host: &HostName) {
         let then = vec![Op::Delete { key: keys::convergence(host) }];
         if let Err(error) = self.store.txn(Txn { when: Vec::new(), then }).await {
@@ -221,7 +222,7 @@ impl SiteRequests {
         Ok(false)
     }
 
-    /// Changes the record of a host. Retries if the record was changed in between.
+    /// Changes the record of a host. Retries if the record changed between the read and the write.
     async fn change(
         &self,
         host: &HostName,
@@ -433,7 +434,7 @@ impl SiteRequests {
         Ok(Answer::Purged(listing))
     }
 
-    /// Removes records if their host does not come back in the meantime.
+    /// Removes export records. Fails if the exporting host's agent starts in the meantime.
     async fn remove(&self, parts: &StoredSite, rows: &[Row]) -> Result<(), Refusal> {
         for of_host in rows.chunk_by(|a, b| a.from == b.from) {
             let Some(first) = of_host.first() else { continue };
@@ -441,7 +442,7 @@ impl SiteRequests {
             let presence = keys::presence(&host);
             let there = exact(self.store.range(&presence).await?, &presence);
             let guard = match there {
-                // The host is decommissioned, so its exports are ignored anyway.
+                // Only a decommissioned host can be present here. Its exports are ignored anyway.
                 Some((_, revision)) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -479,13 +480,13 @@ impl SiteRequests {
     }
 }
 
-/// Describes the result of an expulsion, and what the operator still has to do.
+/// Describes the result of an expulsion, and the operator's remaining steps.
 fn expelled(host: &str, revoked: Revoked) -> String {
     let out =
-        format!("{host} is decommissioned: it gets no vote, and no host collects its exports");
+        format!("{host} is decommissioned: it cannot be a voter, and no host collects its exports");
     if !revoked.by_authority {
         return format!(
-            "{out}; quorate does not issue the certificates of this cluster, so block {host} by a \
+            "{out}; quorate does not issue the certificates of this cluster, so block {host} in a \
              firewall"
         );
     }
@@ -497,11 +498,11 @@ fn expelled(host: &str, revoked: Revoked) -> String {
     }
     let certificates = counted(revoked.certificates, "certificate");
     let mut said = format!(
-        "{out}; {certificates} revoked; to close its open connections, restart the members with \
+        "{out}; {certificates} revoked; to close the host's connections, restart the members with \
          `quorate cluster roll`"
     );
     if revoked.had_key {
-        said += "; it is or was a member, so it may have the private key of the cluster's CA; if \
+        said += "; as a current or former member, the host may have the CA's private key; if \
                  the host was stolen, run `quorate cluster authority change`";
     }
     said
@@ -570,7 +571,7 @@ mod tests {
         assert_eq!(first, format!("web1 has dc=a role=web{note}"));
         let second = said(&requests, label("web1", &[("dc", "b")], &["role"])).await;
         assert_eq!(second, format!("web1 has dc=b{note}"));
-        // The key of this host begins with the key of web1.
+        // The store key of web1 is a prefix of the key of web10. They must not be confused.
         said(&requests, label("web10", &[("role", "db")], &[])).await;
         let third = said(&requests, label("web1", &[], &["dc"])).await;
         assert_eq!(third, format!("web1 has no labels{note}"));
@@ -613,7 +614,7 @@ mod tests {
         ];
         publish(&requests, &web1, &wanted).await;
         let purge = Request::Purge { from: None, dry: false };
-        let Answer::Purged(gone) = requests.answer(purge).await else { panic!("nothing went") };
+        let Answer::Purged(gone) = requests.answer(purge).await else { panic!("purge failed") };
         assert_eq!(gone.rows.iter().map(|row| &*row.name).collect::<Vec<_>>(), ["a", "b"]);
         let mut roster = Roster::default();
         for prefix in [keys::records_prefix(), keys::publishers_prefix()] {

@@ -1,5 +1,5 @@
-//! The agent's socket, a JSON interface in its state directory. The directory's mode (0700) decides
-//! who can use it.
+//! The agent's socket, a JSON interface in its state directory. The directory has mode 0700, so
+//! only the agent's user and root can connect.
 //!
 //! A client sends one line and reads JSON:
 //!
@@ -8,7 +8,8 @@
 //!   slow client misses intermediate states.
 //! - `{"cluster":REQUEST}` queries or changes the membership.
 //! - `{"site":REQUEST}` queries or changes the site data in the store.
-//! - `{"accept":WHAT}` accepts the store, or the exports for a rule, as they are.
+//! - `{"accept":WHAT}` makes the agent trust a replaced store, or lets a collect rule drop more
+//!   exports than its `max_drop` allows.
 //!
 //! The number of clients that watch is limited.
 
@@ -35,9 +36,9 @@ use crate::exchange::requests as site;
 pub const NAME: &str = "agent.sock";
 /// How many requests can wait for the agent's loop. Further clients wait.
 const REQUEST_QUEUE: usize = 16;
-/// The longest request in bytes. Policies are the longest ones.
+/// The maximum size of a request in bytes. The largest requests are those that set a policy.
 const REQUEST_BYTES_MAX: u64 = 256 << 10;
-/// The longest answer in bytes: enough for some hundred thousand resources.
+/// The maximum size of an answer in bytes: enough for several hundred thousand resources.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// The time limit for a client to send its request, and for the agent to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -62,23 +63,23 @@ pub enum Topic {
     Metrics,
     /// The published exports of all hosts.
     Exports,
-    /// The decision of this host about each export, with the reason.
+    /// For each export, whether this host collects it and why.
     Collect,
-    /// Accepts the store as it is. Clients send [`Accept::Store`] instead.
+    /// The internal form of [`Accept::Store`]. Clients cannot request this topic.
     #[serde(skip)]
     AcceptStore,
-    /// Accepts the current exports for a rule. Clients send [`Accept::Rule`] instead.
+    /// The internal form of [`Accept::Rule`]. Clients cannot request this topic.
     #[serde(skip)]
     AcceptRule,
 }
 
-/// The changes that a client can accept.
+/// Suspicious changes that the agent applies only after an operator has accepted them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Accept {
-    /// The store, although it is older than expected.
+    /// Use the current store, even if it was replaced or its revision is lower than expected.
     Store,
-    /// The exports that this rule collects, although there are far fewer than before.
+    /// Let this collect rule drop the exports that have disappeared, even beyond its `max_drop`.
     Rule(String),
 }
 
@@ -92,7 +93,7 @@ enum Question {
     Watch(Topic),
     /// Queries or changes the membership.
     Cluster(requests::Request),
-    /// Accepts the store or the exports for a rule.
+    /// Accepts a replaced store, or the loss of many exports of a collect rule.
     Accept(Accept),
     /// Queries or changes the site data.
     Site(site::Request),
@@ -119,9 +120,9 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Listens in `folder`. The caller has locked it, so an existing socket belongs to an agent
-    /// that was killed, and is replaced. `changes` changes whenever an answer may have changed.
-    /// `operator` answers requests about the cluster, if there is one.
+    /// Listens in `folder`. An existing socket is replaced: the caller holds the directory's lock,
+    /// so that socket was left by a killed agent. `changes` signals that watching clients may need
+    /// an update. `operator` answers cluster requests, and is `None` on a standalone agent.
     pub(crate) fn listen(
         folder: &Path,
         changes: watch::Receiver<u64>,
@@ -183,7 +184,7 @@ async fn accept(listener: UnixListener, server: SocketServer) {
             Ok((stream, _)) => stream,
             Err(failure) => {
                 // Retry after a pause, since no event reports when a file descriptor becomes free.
-                tracing::warn!(error = %failure, "cannot accept a client of the agent, retrying");
+                tracing::warn!(error = %failure, "cannot accept a socket connection, retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -319,7 +320,7 @@ pub fn ask(folder: &Path, topic: Topic) -> std::io::Result<String> {
     exchange(folder, &question(topic, false), PATIENCE)
 }
 
-/// Lets the agent with this state directory accept the store or the exports for a rule.
+/// Sends an [`Accept`] request to the agent with this state directory.
 pub fn ask_to_accept(folder: &Path, what: Accept) -> std::io::Result<String> {
     exchange(folder, &line(&Question::Accept(what)), PATIENCE)
 }
@@ -350,8 +351,8 @@ fn exchange(folder: &Path, question: &str, patience: Duration) -> std::io::Resul
     Ok(reply)
 }
 
-/// Shortens the path of the socket: an address holds at most 107 bytes, so the directory is opened
-/// through its file descriptor.
+/// Calls `act` with a short path to the socket, through `/proc/self/fd`. The real path may be too
+/// long, since a socket address holds at most 107 bytes.
 fn with_short_name<T>(
     folder: &Path,
     act: impl FnOnce(&Path) -> std::io::Result<T>,

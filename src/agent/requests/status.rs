@@ -1,4 +1,5 @@
-//! The agent's status and running graph as JSON. Version 1 only ever gets additional keys.
+//! The agent's status and running graph as JSON. Within format version 1, keys may be added but are
+//! never changed or removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 use crate::{picture, planner};
 
-/// The time limit for reading all exports. After that, the answer contains the exports that this
-/// host knows.
+/// The time limit for reading all exports. After a timeout, the answer contains only the exports
+/// that this host already follows.
 const READ: Duration = Duration::from_secs(3);
 
 /// Answers a request. Requests about all exports are answered later by a separate task. Returns
@@ -135,7 +136,7 @@ impl Agent {
             && let Some(object) = status.as_object_mut()
         {
             object.extend(own);
-            // Use this host's current record, since the stored record may be from an earlier run.
+            // Use this host's current record, since the stored record may be from before a restart.
             let mut heard = self.exchange.heard.borrow().clone();
             heard.extend(
                 self.exchange

@@ -18,12 +18,13 @@ use crate::engine::Event;
 /// that hangs on a dead disk ignores its cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The state of the shutdown. Each method returns the event for the engine.
+/// The state of the shutdown. Methods that advance the shutdown return an event to send to the
+/// engine.
 pub(super) struct Shutdown {
     pub(super) stage: ShutdownStage,
     /// The exit code, unless a signal forces another one.
     code: u8,
-    /// The command for which the agent restarts after the shutdown, if any.
+    /// The command that requested a restart after the shutdown, if any.
     restart: Option<AgentOrder>,
     /// When `--max-runtime` is over.
     out_of_time: Option<Instant>,
@@ -85,7 +86,7 @@ impl Shutdown {
         stage.exit_code(self.code)
     }
 
-    /// The next time limit.
+    /// When the next time limit expires.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }

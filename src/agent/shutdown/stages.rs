@@ -15,12 +15,12 @@ pub(crate) enum ShutdownStage {
     /// The agent is not stopping.
     #[default]
     Running,
-    /// Running steps may finish.
+    /// The agent waits for the current runs to finish.
     Stopping {
         /// Whether the host leaves the cluster.
         leave: bool,
     },
-    /// Running steps are cancelled, and waits are skipped.
+    /// The agent cancels the current runs and skips the waits of a clean shutdown.
     Hurrying {
         /// The exit code for the second signal.
         code: u8,
@@ -44,7 +44,7 @@ impl ShutdownStage {
         }
     }
 
-    /// The exit code in this stage. `wanted` is the code without a second signal.
+    /// The exit code in this stage. Returns `wanted` unless a second signal has arrived.
     pub(crate) fn exit_code(self, wanted: u8) -> u8 {
         match self {
             ShutdownStage::Running | ShutdownStage::Stopping { .. } => wanted,

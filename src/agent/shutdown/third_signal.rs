@@ -10,10 +10,11 @@ use super::signals::{SignalMeaning, Signals};
 use super::stages::ShutdownStage;
 use crate::agent::tell;
 
-/// How long the loop may take to exit after the third signal. It has to kill child processes.
+/// How long the loop may take to exit after the third signal. The loop needs this time to kill
+/// child processes.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Starts to listen on a separate thread, since all threads of the loop may hang.
+/// Listens for signals on a separate thread, since all threads of the loop may hang.
 pub(crate) fn start() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let signals = {
@@ -29,7 +30,7 @@ pub(crate) fn start() -> io::Result<()> {
     thread.spawn(listen).map(drop)
 }
 
-/// Waits for the third signal, and then until a working agent would have exited.
+/// Waits for the third signal, and then gives the agent's loop `LIMIT` to exit by itself.
 async fn killed(mut signals: Signals) -> ShutdownStage {
     let mut stage = ShutdownStage::Running;
     while stage != ShutdownStage::Killed {

@@ -1,10 +1,10 @@
 //! Runs the commands of `watchcmd` and reports an event for each line that they print, and for each
-//! successful end.
+//! exit with code 0.
 //!
-//! Each command has one task, which restarts the command when it ends. If it ends soon after its
-//! start, the pause before the next start grows. Several lines are reported as one event if they
-//! arrive before the reader takes it, or within [`REPORT_PAUSE`]. A failure is reported as an
-//! error, not as an event.
+//! Each command has one task, which restarts the command when it ends. If the command exits soon
+//! after its start, the pause before the next start grows. Several lines are reported as one event
+//! if they arrive before the agent's loop has received that event, or within [`REPORT_PAUSE`]. A
+//! failure is reported as an error, not as an event.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -35,7 +35,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// How long output is read after the command has ended. A background process may keep it open.
+/// How long output is read after the command has ended. The time is limited, because a background
+/// process may keep the pipes open.
 const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 
 /// How many bytes are read at a time.
@@ -49,7 +50,7 @@ pub(in crate::agent) struct Commands {
 }
 
 impl Commands {
-    /// Starts without commands. The receiver gets their events.
+    /// Creates an empty set of commands, and the receiver for their events.
     pub(in crate::agent) fn new() -> (Self, CommandEvents) {
         let queue = Arc::new(PendingEvents::default());
         let commands =
@@ -76,7 +77,7 @@ impl Commands {
         self.tokens.remove(&id).inspect(CancellationToken::cancel);
     }
 
-    /// Stops all commands, with SIGTERM first or with SIGKILL at once.
+    /// Stops all commands. They get SIGTERM first, unless `at_once` asks for an immediate SIGKILL.
     pub(in crate::agent) async fn stop(&mut self, at_once: bool) {
         if at_once {
             self.tasks.shutdown().await;
@@ -86,7 +87,7 @@ impl Commands {
     }
 }
 
-/// Events that the reader has not taken, at most one for each ID.
+/// Events that the agent's loop has not received yet, at most one for each ID.
 #[derive(Debug, Default)]
 struct PendingEvents {
     events: Mutex<BTreeMap<u64, WatchEvent>>,
@@ -132,7 +133,7 @@ struct Watcher {
     queue: Arc<PendingEvents>,
     /// Whether an event has reported that the command runs or fails.
     has_reported: bool,
-    /// The error that was reported last and still holds.
+    /// The last reported error; `None` once the command has recovered.
     error: Option<String>,
     scan: Scan,
 }
@@ -248,7 +249,8 @@ impl Watcher {
     }
 }
 
-/// Reads available output. Closes the source at its end, and waits for ever without a source.
+/// Reads available output. Sets `from` to `None` at end of file. Never returns if `from` is already
+/// `None`.
 async fn read(from: &mut Option<impl AsyncRead + Unpin>, buffer: &mut [u8]) -> usize {
     let Some(source) = from else { return pending().await };
     match source.read(buffer).await {
@@ -260,8 +262,8 @@ async fn read(from: &mut Option<impl AsyncRead + Unpin>, buffer: &mut [u8]) -> u
     }
 }
 
-/// The pause before the next start. It depends on the previous pause, on how long the command ran
-/// after it, and on whether it succeeded.
+/// The pause before the next start. It depends on the previous pause, on how long the command ran,
+/// and on whether it succeeded.
 fn pause_after(before: Duration, lived: Duration, clean: bool) -> Duration {
     let long = if clean { PAUSE_MIN } else { PAUSE_MAX };
     if lived >= long { PAUSE_MIN } else { (before * 2).clamp(PAUSE_MIN, PAUSE_MAX) }

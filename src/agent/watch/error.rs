@@ -5,9 +5,9 @@ use std::path::Path;
 /// Why a directory cannot be watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It does not exist, or is not a directory.
+    /// The path does not exist, or is not a directory.
     Missing,
-    /// The agent has no permission to read it.
+    /// The agent has no permission to read the directory.
     Denied,
     /// The kernel has no watches left.
     Limit,
@@ -15,10 +15,10 @@ pub(super) enum Refusal {
     Other(String),
 }
 
-/// An error of a watch that is missing or incomplete.
+/// Why a path is not watched, or only partly watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchError {
-    /// The cause and the next step.
+    /// A message that states the cause and how to fix it.
     pub message: String,
     /// The kernel has no watches left, so the path is polled instead.
     pub exhausted: bool,

@@ -25,11 +25,11 @@ use super::queue::{Event, InotifyQueue, Moved};
 use super::unclosed::Unclosed;
 use crate::kind::{MoveAnnouncer, OwnMoves};
 
-/// How many events wait for the reader, in addition to [`Pending`]: enough to hand them over in
-/// groups.
+/// The capacity of the event channel: large enough to deliver events in batches. Further events
+/// wait in [`Pending`].
 const EVENT_QUEUE: usize = 256;
 
-/// How many commands wait for the task. Further callers wait.
+/// The capacity of the command channel. Callers wait while it is full.
 const COMMAND_QUEUE: usize = 64;
 
 /// How long the kernel needs to free removed watches.
@@ -51,10 +51,10 @@ pub struct WatchEvent {
 /// Why files cannot be watched.
 #[derive(Debug, Error)]
 pub enum FileWatcherError {
-    /// The kernel created no inotify instance.
+    /// The inotify instance could not be created.
     #[error("cannot start watching files: {0}; raise fs.inotify.max_user_instances with sysctl")]
     Instance(#[source] io::Error),
-    /// The runtime cannot wait for the instance.
+    /// The inotify instance could not be registered with the Tokio runtime.
     #[error("cannot wait for file events: {0}")]
     Runtime(#[source] io::Error),
     /// The task has ended.
@@ -65,11 +65,11 @@ pub enum FileWatcherError {
 /// A path to watch, and its ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchRequest {
-    /// The ID for the events.
+    /// The ID that the events of this path carry.
     pub id: u64,
     /// An absolute path without `.` or `..`.
     pub path: Arc<Path>,
-    /// The part of the path to watch.
+    /// Whether to watch only the path, its direct entries too, or its whole tree.
     pub scope: Scope,
 }
 
@@ -87,16 +87,16 @@ pub struct FileWatcherHandle {
 }
 
 impl FileWatcherHandle {
-    /// Watches an absolute, clean path for `id`. Every change after this call is reported.
+    /// Watches an absolute, normalized path for `id`. Every change after this call is reported.
     ///
-    /// An error states the cause and the next step. After an error, the path is watched as far as
+    /// An error states the cause and how to fix it. After an error, the path is watched as far as
     /// possible. A [`WatchEvent`] without an error follows when the watch is complete.
     pub async fn add(&self, id: u64, path: Arc<Path>, scope: Scope) -> Result<(), WatchError> {
         let errors = self.add_all(vec![WatchRequest { id, path, scope }]).await;
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
-    /// Like [`FileWatcherHandle::add`] for many paths, which wakes the task only once. Returns one
+    /// Like [`FileWatcherHandle::add`] for many paths, but wakes the task only once. Returns one
     /// result for each path, in the same order.
     pub async fn add_all(&self, wanted: Vec<WatchRequest>) -> Vec<Option<WatchError>> {
         let (count, (done, armed)) = (wanted.len(), oneshot::channel());
@@ -124,7 +124,8 @@ impl FileWatcherHandle {
         FileWatcherHandle { commands, moves: OwnMoves::default() }
     }
 
-    /// Lets a run announce its own moves of files, so that they are not reported to `id`.
+    /// Returns a handle through which a run announces its own file renames. Announced renames cause
+    /// no event for `id`.
     pub fn mover(&self, id: u64) -> MoveAnnouncer {
         MoveAnnouncer::new(self.moves.clone(), id)
     }
@@ -160,7 +161,7 @@ pub struct FileWatcher {
     polled: Polled,
     /// When paths without a watch are polled next.
     poll_at: Option<Instant>,
-    /// The highest number of watches, if the kernel allows that many.
+    /// A limit on the number of watches, which tests use to simulate the kernel's limit.
     watches_max: usize,
 }
 
@@ -340,7 +341,8 @@ impl FileWatcher {
     }
 
     /// Records writes to files that are watched individually. Files in a watched directory are
-    /// reported only when they are closed, since a log can be open for days.
+    /// reported only when they are closed. Otherwise, a log that stays open for days would keep
+    /// causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -420,11 +422,11 @@ fn directories(dir: &Path, follow: bool) -> Vec<OsString> {
 }
 
 fn trace(dir: &Path, result: &Result<Wd, Refusal>) {
-    tracing::trace!(dir = %dir.display(), ?result, "directory armed");
+    tracing::trace!(dir = %dir.display(), ?result, "directory watch requested");
 }
 
-/// The events to request from the kernel. They are added to the directory's existing mask, which
-/// another path may need.
+/// The events to request from the kernel. They extend the directory's existing mask instead of
+/// replacing it, because another path may need the existing events.
 fn mask(content: bool, follow: bool) -> WatchMask {
     let entries = WatchMask::CREATE
         | WatchMask::DELETE
@@ -436,7 +438,7 @@ fn mask(content: bool, follow: bool) -> WatchMask {
         | WatchMask::EXCL_UNLINK
         | WatchMask::ONLYDIR
         | WatchMask::MASK_ADD;
-    // truncate(2) triggers MODIFY only.
+    // Request MODIFY too, since truncate(2) triggers no CLOSE_WRITE.
     let written = WatchMask::CLOSE_WRITE | WatchMask::MODIFY;
     let entries = if content { entries | written } else { entries };
     if follow { entries } else { entries | WatchMask::DONT_FOLLOW }
@@ -451,7 +453,7 @@ fn refusal(error: &io::Error) -> Refusal {
     }
 }
 
-/// Waits until `at`, or for ever.
+/// Waits until `at`. Never returns if `at` is `None`.
 async fn until(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,
@@ -465,7 +467,7 @@ async fn until(at: Option<Instant>) {
 struct Pending {
     order: VecDeque<u64>,
     known: HashSet<u64>,
-    /// The IDs whose files are not closed.
+    /// The IDs whose files may still be open for writing.
     unclosed: HashSet<u64>,
 }
 
@@ -488,7 +490,7 @@ impl Pending {
         }
     }
 
-    /// The next ID, and whether its file is not closed.
+    /// The next ID, and whether its file may still be open for writing.
     fn pop(&mut self) -> Option<(u64, bool)> {
         let id = self.order.pop_front()?;
         self.known.remove(&id);

@@ -1,5 +1,6 @@
 //! Watches for files that are mount points, such as `/etc/hosts` in a container. The kernel reports
-//! their changes in the original directory only, so each of them needs a watch of its own.
+//! their changes only to watches on the bind mount's source directory, so each such file needs its
+//! own watch.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;

@@ -1,7 +1,7 @@
 //! Decides which directories to watch for the requested paths, and which IDs an event concerns.
 //!
-//! It makes no system calls. [`PathRegistry::next_command`] returns the caller's next action, and
-//! the caller reports the result.
+//! This module makes no system calls. [`PathRegistry::next_command`] returns the caller's next
+//! action, and the caller reports the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
@@ -33,19 +33,19 @@ pub(super) enum WatchCommand {
     /// [`PathRegistry::listed`].
     List {
         dir: PathBuf,
-        /// As for [`WatchCommand::Arm`].
+        /// Whether to follow a symbolic link at the end of the path; see [`WatchCommand::Arm`].
         follow: bool,
     },
 }
 
-/// The part of a path to watch.
+/// How deep a watch reaches below its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// The path itself: whether it exists, its content and its attributes.
     Entry,
-    /// Also its direct entries.
+    /// The path and its direct entries.
     Children,
-    /// Also everything below it. Symbolic links are not followed.
+    /// The path and everything below it. Symbolic links are not followed.
     Tree,
 }
 
@@ -78,8 +78,8 @@ enum Watch {
 /// A directory to watch.
 #[derive(Debug, Default)]
 struct Dir {
-    /// How many requests need this directory: each requested path counts in its deepest directory,
-    /// and each directory that is needed counts in its parent.
+    /// The reference count. Each requested path references the deepest directory that it needs, and
+    /// each referenced directory references its parent.
     requests: usize,
     /// How many watched trees contain this directory below their root.
     found: usize,
@@ -148,7 +148,8 @@ pub(super) struct PathRegistry {
     /// The final components of the paths in `dirs`, and how many paths end with each. Most events
     /// are about other names, and then `dirs` need not be searched.
     last_names: HashMap<OsString, usize>,
-    /// A watch has several paths if symbolic links lead to the same directory.
+    /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
+    /// directory.
     paths: HashMap<Wd, BTreeSet<PathBuf>>,
     to_arm: BTreeSet<PathBuf>,
     to_disarm: Vec<Wd>,
@@ -157,15 +158,15 @@ pub(super) struct PathRegistry {
     /// Directories for which the kernel had no watch left. They are tried again when a watch is
     /// freed.
     starved: BTreeSet<PathBuf>,
-    /// How many directories cannot be watched. Usually none, and then no errors need to be
-    /// searched.
+    /// How many directories cannot be watched. This is usually zero, which lets `error` return
+    /// early.
     refused: usize,
 }
 
 impl PathRegistry {
-    /// Watches an absolute, clean path for `id`, and replaces the previous path of this ID. Returns
-    /// the same as [`PathRegistry::remove`]. The caller must then run the commands of
-    /// [`PathRegistry::next_command`].
+    /// Watches an absolute, normalized path for `id`, and replaces the previous path of this ID. If
+    /// that frees a kernel watch, returns the IDs that were waiting for one. The caller must then
+    /// run the commands of [`PathRegistry::next_command`].
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -248,8 +249,8 @@ impl PathRegistry {
         }
     }
 
-    /// Removes the path of this ID. Returns the IDs that may get a watch now, because one was
-    /// freed.
+    /// Removes the path of this ID. If that frees a kernel watch, returns the IDs that were waiting
+    /// for one.
     pub(super) fn remove(&mut self, id: u64) -> BTreeSet<u64> {
         let Some(want) = self.wants.remove(&id) else { return BTreeSet::new() };
         let mut freed = false;
@@ -329,8 +330,8 @@ impl PathRegistry {
         }
     }
 
-    /// Removes a missing directory from all trees. Requested paths stay, and are found when they
-    /// appear.
+    /// Removes a missing directory from all trees. An explicitly requested path stays registered,
+    /// so that it is watched again when it reappears.
     fn remove_missing(&mut self, path: &Path) {
         let owners = self.dirs.get(path).map(|dir| dir.all.clone()).unwrap_or_default();
         for id in owners {
@@ -356,8 +357,8 @@ impl PathRegistry {
         ids
     }
 
-    /// The next command, or `None` if all is done. Removals come first. A later removal could hit a
-    /// watch whose number the kernel has just returned again.
+    /// The next command, or `None` if all is done. Watches are removed before any are added. Adding
+    /// a watch can return an existing descriptor, and a late removal would delete that watch.
     pub(super) fn next_command(&mut self) -> Option<WatchCommand> {
         if let Some(wd) = self.to_disarm.pop() {
             return Some(WatchCommand::Disarm(wd));
@@ -433,8 +434,8 @@ impl PathRegistry {
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // A directory that can be traversed but not read only hides changes to its own
-                // entries.
+                // An unreadable directory hides only changes to its own entries. So clear this
+                // error again if a deeper directory can be watched.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -453,7 +454,7 @@ impl PathRegistry {
     }
 
     /// The IDs that an event concerns. The caller must run the commands of
-    /// [`PathRegistry::next_command`] before it reports them.
+    /// [`PathRegistry::next_command`] before it reports the event to these IDs.
     pub(super) fn event(
         &mut self,
         wd: Wd,
@@ -470,7 +471,8 @@ impl PathRegistry {
             return ids;
         }
         let mut ids = BTreeSet::new();
-        // A removed watch can still have events in the queue. They have no path here.
+        // A removed watch can still have events in the queue. `paths` has no entry for such a
+        // watch, so its events are ignored.
         for path in self.paths.get(&wd).cloned().unwrap_or_default() {
             match (happened, name) {
                 (Happened::Gone, _) => {
@@ -537,7 +539,7 @@ impl PathRegistry {
         }
     }
 
-    /// Tries again to set refused watches here, since permissions may have changed.
+    /// Retries the failed watches in and below this directory, since permissions may have changed.
     fn retry_refused(&mut self, path: &Path) {
         let refused = |dir: &Dir| matches!(dir.watch, Watch::Refused(_));
         let paths: Vec<PathBuf> = self
@@ -576,8 +578,8 @@ fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
     }
 }
 
-/// Whether the agent itself creates entries with this name. They are reported only to IDs that
-/// request the exact name. Otherwise, a failing run would trigger itself for ever.
+/// Whether this is the name of one of the agent's temporary files. Such files are reported only to
+/// IDs that request the exact name. Otherwise, a failing run would trigger itself for ever.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::paths::Scope;
 
-/// Time between two checks of a path: short enough for a person who waits, long enough for
-/// thousands of paths.
+/// Time between two checks of a path: short enough that users see prompt repairs, and long enough
+/// that polling thousands of paths stays cheap.
 pub const POLL: Duration = Duration::from_secs(5);
 
 /// How many entries are checked for one ID. Changes to further entries are not noticed.

@@ -1,5 +1,6 @@
-//! Reads file events from inotify. If many reads in a row bring only irrelevant events, it pauses
-//! between reads. Events during a pause stay in the kernel's queue and are read after it.
+//! Reads file events from inotify. If many reads in a row return only events that concern no
+//! watched path, the reader pauses between reads. Events during a pause stay in the kernel's queue
+//! and are read after it.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
@@ -20,15 +21,16 @@ const EVENT_MAX: usize = 16 + 256;
 /// How many reads in a row must be irrelevant before the first pause.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The first pause. Runs of resources can move files into place faster than this, and each move
-/// would wake the agent for nothing.
+/// The first pause between reads. Runs can rename several files within this time. Without a pause,
+/// each rename would wake the agent needlessly.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause. A process may write all day to a file next to a managed one.
+/// The longest pause between reads. It is reached when, for example, a process keeps writing to an
+/// unmanaged file in a watched directory.
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
-/// Two irrelevant reads count as consecutive if at most this time, plus the pause, lies between
-/// them.
+/// Two irrelevant reads count as consecutive if the gap between them, excluding the pause, is at
+/// most this long.
 const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
@@ -54,7 +56,7 @@ impl InotifyQueue {
         Ok(InotifyQueue { queue, buffer: vec![0; BUFFER], irrelevant: 0, last: None })
     }
 
-    /// Waits for events, and for the end of a pause. Cancelling it loses no event.
+    /// Waits until any pause is over, then waits for events. Dropping the future loses no event.
     pub(super) async fn next_events(&mut self) -> io::Result<Vec<Event>> {
         if let Some(Queue::Paused(_, until)) = &self.queue {
             sleep_until(*until).await;
@@ -100,7 +102,7 @@ fn pause_after(irrelevant: u32) -> Duration {
 
 #[expect(
     deprecated,
-    reason = "its successor is an unsafe function, since a type may lie about its descriptor; \
+    reason = "the new API is an unsafe function, since a type may lie about its descriptor; \
               `Inotify` owns one descriptor and keeps it until it is dropped"
 )]
 fn pollable(inotify: Inotify) -> io::Result<AsyncFd<Inotify>> {
@@ -117,7 +119,7 @@ pub(super) struct Event {
     pub(super) unclosed: bool,
 }
 
-/// One of the two events of a move, with the number that connects them.
+/// One of the two events of a move, with the inotify cookie that both events share.
 #[derive(Clone, Copy)]
 pub(super) enum Moved {
     From(u32),

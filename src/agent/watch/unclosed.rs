@@ -1,5 +1,6 @@
-//! Files that were written or truncated and not closed. They are checked after a pause, so that the
-//! agent does not read incomplete content, and still notices truncate(2).
+//! Files that were written or truncated and not closed. Such a file is checked once the writes have
+//! paused. An immediate check could read incomplete content, and waiting for a close would miss
+//! truncate(2).
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 /// Time without a write before a file is checked.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Watch IDs of these files, with the time of the last write.
+/// The watch IDs of files that were written but not closed, with the time of the last write.
 #[derive(Debug, Default)]
 pub(super) struct Unclosed {
     written: HashMap<u64, Instant>,

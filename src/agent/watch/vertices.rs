@@ -1,7 +1,7 @@
 //! The watches of all vertices in the running graph: paths, keys of the store, timers and commands.
-//! It maps their events to vertices.
+//! This module maps each watch event to its vertex.
 //!
-//! It also watches the graph file and the file of collect rules.
+//! The module also watches the graph file and the file of collect rules.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
@@ -15,8 +15,8 @@ use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, Wa
 use crate::engine::VertexId;
 use crate::kind::{MoveAnnouncer, Watch, led_to};
 
-/// How many IDs are reserved for each source file (the graph file and the file of rules): one for
-/// the file itself, and one for each path that its symbolic links lead to.
+/// How many IDs are reserved for each source file (the graph file and the `--collect` file): one
+/// for the file itself, and one for each path that its symbolic links lead to.
 const IDS_PER_SOURCE: u64 = 16;
 /// IDs below this value belong to the two source files.
 const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
@@ -39,7 +39,7 @@ struct OtherWatches {
     /// The commands that have not reported yet whether they have started.
     starting: BTreeSet<u64>,
     keys: Vec<String>,
-    /// How many timers belong to this epoch.
+    /// How many timers the vertex has in its current epoch.
     ticks: usize,
 }
 
@@ -67,7 +67,8 @@ struct Tick {
     at: Instant,
     vertex: VertexId,
     interval: Duration,
-    /// The epoch of the vertex. The tick is dropped if the vertex has a newer epoch.
+    /// The vertex's epoch when the timer was set. If the vertex's watches have been replaced since,
+    /// the epochs differ and the tick is dropped.
     epoch: u64,
 }
 
@@ -91,14 +92,14 @@ pub(crate) struct Watches {
     paths: HashMap<u64, VertexId>,
     keys: BTreeMap<String, BTreeSet<VertexId>>,
     ticks: BinaryHeap<Reverse<Tick>>,
-    /// How many ticks are outdated.
+    /// How many entries in `ticks` belong to watches that were removed.
     stale: usize,
     /// The errors of each vertex, by ID of the watch.
     errors: HashMap<VertexId, BTreeMap<u64, String>>,
     /// The paths of each vertex that are polled instead of watched.
     polled: HashMap<VertexId, BTreeSet<u64>>,
     vertex_watches: HashMap<VertexId, VertexWatches>,
-    /// The graph file and the file of rules, with the paths that their symbolic links lead to.
+    /// The graph file and the `--collect` file, with the paths that their symbolic links lead to.
     sources: Vec<(Arc<Path>, Vec<PathBuf>)>,
     /// For each source file that is not watched: the error, and when it is checked next.
     unwatched: BTreeMap<u64, (String, Instant)>,
@@ -122,7 +123,7 @@ impl Watches {
         }
     }
 
-    /// Watches the graph file or the file of rules. Polls it if the kernel has no watch left.
+    /// Watches the graph file or the `--collect` file. Polls it if the kernel has no watch left.
     pub(crate) async fn add_source(&mut self, path: Arc<Path>) -> Result<(), String> {
         let id = IDS_PER_SOURCE * self.sources.len() as u64;
         match self.file_watcher.add(id, path.clone(), Scope::Entry).await {
@@ -134,13 +135,13 @@ impl Watches {
         Ok(())
     }
 
-    /// Whether this ID belongs to the graph file or the file of rules.
+    /// Whether this ID belongs to the graph file or the `--collect` file.
     pub(crate) fn is_source(id: u64) -> bool {
         id < SOURCE_IDS
     }
 
-    /// Watches the current targets of the symbolic links that lead to the graph file and the file
-    /// of rules.
+    /// Watches the current targets of the symbolic links that lead to the graph file and the
+    /// `--collect` file.
     pub(crate) async fn follow_links(&mut self) {
         for at in 0..self.sources.len() {
             let (path, known) = &self.sources[at];
@@ -168,7 +169,7 @@ impl Watches {
         }
     }
 
-    /// Records whether the graph file or the file of rules is watched. The same error is logged
+    /// Records whether the graph file or the `--collect` file is watched. The same error is logged
     /// once.
     pub(crate) fn take_source_event(&mut self, id: u64, error: Option<WatchError>, now: Instant) {
         let before = self.unwatched.remove(&id);
@@ -184,14 +185,14 @@ impl Watches {
         self.unwatched.insert(id, (message, now + POLL));
     }
 
-    /// Whether the graph file or the file of rules has no watch and must be polled now.
+    /// Whether the graph file or the `--collect` file has no watch and must be polled now.
     pub(crate) fn source_due(&mut self, now: Instant) -> bool {
         let due = self.unwatched.values_mut().filter(|(_, at)| *at <= now);
         due.map(|(_, at)| *at = now + POLL).count() > 0
     }
 
-    /// Sets all watches of these vertices with one request. An error of one watch does not prevent
-    /// the others. Returns a result for each vertex. A vertex with commands gets its result later,
+    /// Sets all watches of these vertices with one request. If one watch fails, the others are
+    /// still set. Returns a result for each vertex. A vertex with commands gets its result later,
     /// from [`Watches::take_event`].
     pub(crate) async fn add_all(
         &mut self,
@@ -214,8 +215,8 @@ impl Watches {
                 {
                     let id = self.new_id(&vertex);
                     vertex_watches.add_path(id);
-                    // After an error, the file watcher watches what it can, and reports when the
-                    // watch is complete.
+                    // The ID stays registered after an error. The file watcher keeps a partial
+                    // watch, and sends an event once the watch is complete.
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }
@@ -246,8 +247,8 @@ impl Watches {
         self.errors.get(vertex)?.values().next().cloned()
     }
 
-    /// Lets a run of the vertex announce its own moves to the first path that it watches, which is
-    /// the path that it manages.
+    /// Returns a handle through which a run announces that it renames a file onto the vertex's
+    /// managed path. The managed path is the first path that the vertex watches.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
@@ -268,7 +269,8 @@ impl Watches {
         id
     }
 
-    /// Adds a timer or a key. Returns the path if the watch needs the file watcher.
+    /// Adds a timer or a watch on a store key. Returns the path if the watch needs the file
+    /// watcher.
     fn add_other(
         &mut self,
         vertex: &VertexId,
@@ -331,7 +333,8 @@ impl Watches {
         }
     }
 
-    /// Ends all watches. Commands get SIGTERM first, or SIGKILL at once.
+    /// Ends all watches. Commands get SIGTERM first, unless `at_once` asks for an immediate
+    /// SIGKILL.
     pub(crate) async fn stop(&mut self, at_once: bool) {
         self.file_watcher.end().await;
         self.commands.stop(at_once).await;

@@ -1,4 +1,4 @@
-//! Threads for blocking runs, and polling of the agent's loop from them.
+//! Threads for blocking runs. These threads can also poll the agent's loop.
 
 pub(crate) mod pool;
 pub(crate) mod relay;

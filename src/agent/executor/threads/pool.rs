@@ -1,8 +1,8 @@
 //! Threads for blocking runs. The pool uses a thread for each processor, and more only while those
 //! threads hang.
 //!
-//! A thread that has finished runs polls the agent's loop itself. It often gets its next run that
-//! way, so that no other thread has to wake up.
+//! A thread that has finished runs polls the agent's loop itself. That poll often submits the
+//! thread's next run, so that no other thread has to wake up.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -27,7 +27,8 @@ const STUCK: Duration = Duration::from_millis(100);
 /// one job.
 const REPORT_BATCH: usize = 16;
 
-/// The longest delay of a report while other jobs wait, counted from the start of the first job.
+/// The longest delay of a report while other jobs wait, counted from the start of the first
+/// unreported job.
 const REPORT_DELAY: Duration = Duration::from_millis(4);
 
 /// A job with the result `T`. It uses the thread's cache `S`.
@@ -39,7 +40,7 @@ type Numbered<T, S> = (u64, Job<T, S>);
 /// The locked state.
 type Locked<'a, T, S> = MutexGuard<'a, State<T, S>>;
 
-/// The threads and the results of their jobs. When it is dropped, each thread ends after its
+/// The threads and the results of their jobs. When the pool is dropped, each thread ends after its
 /// current job.
 pub(crate) struct Pool<T, S: 'static> {
     shared: Arc<Shared<T, S>>,
@@ -53,8 +54,8 @@ struct Shared<T, S: 'static> {
     finished: Notify,
     /// The loop to poll when results are available, which avoids waking another thread.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
-    /// Creates a cache. Only jobs that were submitted before its creation may use it, and only
-    /// until their results are reported.
+    /// Creates a cache. A job may use a cache only if the cache was created after the job was
+    /// submitted. A thread drops its cache before it reports results.
     new_cache: Box<dyn Fn() -> S + Send + Sync>,
     /// How many threads work at a time if none of them hangs.
     usual: usize,
@@ -74,7 +75,7 @@ struct State<T, S> {
     working: usize,
     /// Threads that report results. They look for a job afterwards.
     reporting: usize,
-    /// Threads that wait without a time limit, or that have just been started.
+    /// Threads that sleep until they are woken, or that have just been started.
     idle: usize,
     /// Whether a waiting thread is monitoring the working threads for hangs.
     supervised: bool,
@@ -84,8 +85,9 @@ struct State<T, S> {
 }
 
 impl<T: Send + 'static, S> Pool<T, S> {
-    /// Creates a pool. Threads start when jobs arrive. `new_cache` creates the cache that a thread
-    /// uses for several jobs in a row, but not for jobs that were submitted later.
+    /// Creates a pool. Threads start when jobs arrive. `new_cache` creates a per-thread cache that
+    /// consecutive jobs share. To avoid stale data, a job only gets a cache that was created after
+    /// the job was submitted.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {
@@ -119,7 +121,7 @@ impl<T: Send + 'static, S> Pool<T, S> {
     }
 
     /// Submits a job. Its number must be greater than all earlier ones. A job that panics has no
-    /// result, so it must catch its own panics.
+    /// result, so jobs must catch their own panics.
     pub(crate) fn submit(
         &self,
         number: u64,
@@ -155,7 +157,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
         .await
     }
 
-    /// Runs a cancelled job on this thread if it has not begun, since the jobs before it may hang.
+    /// Takes a cancelled job out of the queue and runs it on this thread, so that it need not wait
+    /// behind jobs that hang. Does nothing if the job has started.
     pub(crate) fn run_now(&self, number: u64) {
         let mut state = self.shared.lock();
         let Ok(at) = state.waiting.binary_search_by_key(&number, |(number, _)| *number) else {
@@ -298,7 +301,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
         state.threads -= 1;
     }
 
-    /// Reports results: polls the loop on this thread, unless another thread does so.
+    /// Reports results: polls the loop on this thread, unless another thread is already polling it.
     fn report<'a>(&'a self, mut state: Locked<'a, T, S>) -> Locked<'a, T, S> {
         let Some(agent_loop) = self.agent_loop.get().and_then(Weak::upgrade) else {
             self.finished.notify_one();
@@ -327,7 +330,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !state.waiting.is_empty() && state.busy() < self.usual {
                 let job = state.waiting.pop_front();
                 if state.waiting.is_empty() {
-                    // Free the memory, since so many jobs rarely wait at once.
+                    // Release the spare capacity, since the queue is rarely long.
                     state.waiting.shrink_to(REPORT_BATCH);
                 }
                 return (state, job);
@@ -348,7 +351,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !limit.timed_out() || state.ended != before || state.waiting.is_empty() {
                 continue;
             }
-            // No other thread will report these results.
+            // The working threads hang, so report their earlier results from this thread.
             if state.first_began.is_some() {
                 state = self.report(state);
             }

@@ -1,8 +1,8 @@
 //! Lets any thread poll the agent's loop.
 //!
 //! A thread that has finished a run polls the loop itself, so the next run can start without waking
-//! another thread. If a second thread has news during a poll, it does not wait. The first thread
-//! polls once more.
+//! another thread. If a second thread requests a poll meanwhile, it sets a flag instead of waiting.
+//! The first thread then polls once more.
 
 use std::any::Any;
 use std::future::Future;
@@ -17,10 +17,10 @@ use tokio::runtime::Handle;
 
 use crate::agent::log_buffer::BufferedLines;
 
-/// A future that any thread can poll when it has news for it.
+/// A future that any thread can poll after making work ready for that future.
 pub(crate) trait LoopPoll: Send + Sync {
-    /// Polls the future, or lets the thread that is polling it do so again. Returns soon, since the
-    /// future must not block.
+    /// Polls the future. If another thread is polling it, asks that thread to poll once more.
+    /// Returns quickly, since the future must not block.
     fn poll_now(&self);
 }
 
@@ -32,9 +32,9 @@ pub(crate) struct Relay<T> {
 struct Shared<T> {
     /// The wrapped future; `None` once it has completed.
     future: Mutex<Option<BoxFuture<'static, T>>>,
-    /// Whether there may be news that no poll has seen.
+    /// Whether another poll was requested since the last poll began.
     has_news: AtomicBool,
-    /// Wakes the task that awaits the result. The future's own wake-ups also use it.
+    /// Wakes the task that awaits the result. The wrapped future is polled with this waker too.
     task: Mutex<Option<Waker>>,
     /// The result, or the panic that ended the future.
     end: Mutex<Option<Result<T, Box<dyn Any + Send>>>>,
@@ -83,10 +83,10 @@ impl<T: Send + 'static> LoopPoll for Shared<T> {
             let mut future = match self.future.try_lock() {
                 Ok(future) => future,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                // The thread that is polling checks for news afterwards.
+                // Another thread is polling. It will see `has_news` and poll again.
                 Err(TryLockError::WouldBlock) => return,
             };
-            // Only the polling thread clears the flag. News after this line leads to another poll.
+            // Only the polling thread clears the flag. A later request causes another poll.
             self.has_news.store(false, Ordering::SeqCst);
             let task = lock(&self.task).clone();
             let (Some(running), Some(task)) = (future.as_mut(), task) else { return };

@@ -28,7 +28,7 @@ const fn event(id: u64) -> WatchEvent {
     WatchEvent { id, happened: true, error: None, unclosed: false }
 }
 
-/// An event without a change: the command runs.
+/// An event that only reports that the command is running.
 const fn runs(id: u64) -> WatchEvent {
     WatchEvent { id, happened: false, error: None, unclosed: false }
 }
@@ -198,7 +198,7 @@ async fn many_lines_are_combined_into_few_events() {
         received += u32::from(next(&mut receiver).await.happened);
     }
     assert!(begin.elapsed() >= 4 * REPORT_PAUSE, "{:?}", begin.elapsed());
-    // The reader stops here.
+    // From here on, the test reads no events, so they pile up.
     condition("an event is pending", || left(&receiver) == 1).await;
     commands.stop(false).await;
     assert_eq!(left(&receiver), 1, "any amount of output leaves one event");

@@ -51,8 +51,8 @@ impl Scene {
         timeout(PATIENCE, next).await.unwrap_or_else(|_| panic!("{id} was not reported"))
     }
 
-    /// Returns the IDs of all events up to now. A change to the marker file creates the final
-    /// event.
+    /// Returns the IDs of all events up to now. To find the end, it writes a marker file and reads
+    /// until the marker's event arrives.
     async fn drain(&mut self, marker: u64, name: &str) -> BTreeSet<u64> {
         fs::write(self.path(name), "marker").unwrap();
         let mut seen = BTreeSet::new();
@@ -133,7 +133,7 @@ async fn link_that_replaces_a_directory_in_a_tree_is_not_followed() {
     assert_eq!(directories(&scene.path("t"), false), Vec::<OsString>::new());
     std::os::unix::fs::symlink(far.path(), scene.path("link")).unwrap();
     assert_eq!(directories(&scene.path("link"), false), Vec::<OsString>::new());
-    assert_eq!(directories(&scene.path("link"), true).len(), 50, "a tree may be named by a link");
+    assert_eq!(directories(&scene.path("link"), true).len(), 50, "a tree's root may be a link");
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn path_without_a_watch_is_polled() {
 #[tokio::test]
 async fn polled_path_is_reported_when_it_gets_a_watch() {
     let dir = tempfile::tempdir().unwrap();
-    // One directory in `dir`, and all directories above it.
+    // Allow just enough watches for one subdirectory of `dir` and all directories above it.
     let room = 1 + dir.path().canonicalize().unwrap().ancestors().count();
     let (watcher, events) = FileWatcher::with_watches_max(room).unwrap();
     let mut scene = Scene { dir, watcher, events };
@@ -326,7 +326,7 @@ async fn slow_reader_gets_an_event_for_every_id() {
     }
     for round in 0..20 {
         for id in 0..count {
-            // Append, since some file systems write a truncated file to the disk when it is closed.
+            // Append for speed: some file systems flush a truncated file to disk on close.
             let mut file =
                 fs::File::options().create(true).append(true).open(scene.path(&format!("f{id}")));
             writeln!(file.as_mut().unwrap(), "{round}").unwrap();

@@ -19,7 +19,7 @@ struct World {
     denied: BTreeSet<PathBuf>,
     limit: Option<usize>,
     arms: usize,
-    /// Directories that were armed without following a link.
+    /// Directories that were watched without following a link.
     unfollowed: BTreeSet<PathBuf>,
 }
 
@@ -197,7 +197,7 @@ fn links_to_one_directory_share_its_watch() {
     assert_eq!(world.entry("/real/f"), ids(&[1, 2]));
     world.registry.remove(1);
     world.settle();
-    assert_eq!(world.entry("/link/f"), ids(&[2]), "the other path keeps it");
+    assert_eq!(world.entry("/link/f"), ids(&[2]), "/link still uses the shared watch");
 }
 
 #[test]

@@ -45,7 +45,7 @@ async fn missing_kernel_watch_is_no_error() {
         watches.take_event(WatchEvent { id, happened: true, error: None, unclosed: false }),
         Some(news)
     );
-    assert_eq!(watches.polled.len(), 0, "a watch was given back");
+    assert_eq!(watches.polled.len(), 0, "the path has a kernel watch again");
     watches.take_event(WatchEvent { id, happened: true, error: exhausted(), unclosed: false });
     watches.remove(&one).await;
     assert_eq!(watches.polled.len(), 0);
@@ -97,8 +97,8 @@ async fn working_watch_does_not_clear_the_error_of_another() {
             .watching
     };
     assert_eq!(tell(0, Some("a is gone")), Some(Some("a is gone".to_owned())));
-    assert_eq!(tell(1, None), None, "the other one is as broken as before");
-    assert_eq!(tell(2, Some("c is gone")), None, "one reason is enough");
+    assert_eq!(tell(1, None), None, "the error of /a remains");
+    assert_eq!(tell(2, Some("c is gone")), None, "only the first error is reported");
     assert_eq!(tell(0, None), Some(Some("c is gone".to_owned())));
     assert_eq!(tell(0, None), None);
     assert_eq!(tell(2, None), Some(None), "all watches work again");
@@ -175,7 +175,7 @@ async fn unwatched_graph_file_is_polled() {
     let first = watches.next_tick().unwrap();
     assert!(first >= begin + POLL);
     assert!(!watches.source_due(begin) && watches.source_due(first));
-    assert!(!watches.source_due(first), "not at once again");
+    assert!(!watches.source_due(first), "the next poll is not due yet");
     assert_eq!(watches.next_tick(), Some(first + POLL));
     watches.take_source_event(0, None, first);
     assert_eq!(watches.next_tick(), None);
