@@ -1,5 +1,5 @@
-//! Finds the agent on this host that a command is about, and asks it. If several agents run, the
-//! user has to select one.
+//! Finds the local agent for a command, and sends it a request. If several agents run, the user has
+//! to select one.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -23,11 +23,11 @@ pub(super) struct Which {
 impl Which {
     /// Returns the state directory of the running agent.
     pub(super) fn folder(&self) -> Result<PathBuf, String> {
-        // Any answer shows that the agent runs, and the metrics are the quickest to get.
+        // Request the metrics, because they are the fastest way to check that the agent runs.
         self.find(Topic::Metrics).map(|(folder, _)| folder)
     }
 
-    /// Returns the state directory of the agent, which may be stopped.
+    /// Returns the state directory of the agent, even if the agent is not running.
     pub(super) fn state_folder(&self) -> Result<PathBuf, String> {
         let around = Surroundings::read();
         if let Some(folder) = &self.prefix {
@@ -58,7 +58,7 @@ impl Which {
         self.find(topic).map(|(_, answer)| answer)
     }
 
-    /// Returns the state directory of the agent, and its answer.
+    /// Returns the state directory of the agent, and the agent's answer.
     pub(super) fn find(&self, topic: Topic) -> Result<(PathBuf, String), String> {
         let around = Surroundings::read();
         if let Some(folder) = &self.prefix {

@@ -72,7 +72,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
         return None;
     }
-    // Try each position of the word, since it can also be the value of an earlier option.
+    // The file name can occur twice, for example as the value of `--collect`. Try to insert `yaml`
+    // before each occurrence.
     let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();
@@ -116,7 +117,7 @@ fn is_typed(args: &[OsString], arg: &Arg) -> bool {
     })
 }
 
-/// Returns the options of `run` that were set by environment variables, with the variables.
+/// Returns a (flag, variable) pair for each option of `run` that an environment variable has set.
 pub(super) fn variables(args: &[OsString]) -> Vec<(String, String)> {
     let set = |arg: &Arg| {
         let (flag, name) = (arg.get_long()?, arg.get_env()?.to_str()?);

@@ -1,5 +1,5 @@
 //! `quorate collect explain` shows which exports a host collects, and why. It asks a running agent
-//! or reads files. `quorate collect accept` accepts a changed store or a smaller set of exports.
+//! or reads files. `quorate collect accept` confirms that missing exports may be dropped.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -24,17 +24,21 @@ use crate::matching::ThisHost;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate collect explain                                  list all exports, one per line
-  quorate collect explain 'file[vhost]' --from web1        show each step for one export
+  quorate collect explain  show the result for each export, one per line
+  quorate collect explain 'file[vhost]' --from web1
+                           show step by step how the rules treat one export
   quorate exports list --json > exports.json
   quorate collect explain --exports exports.json --graph site.yaml --on lb1
-                                                           test rules without an agent
-  quorate collect explain --graph site.yaml --on lb2       test rules on the current exports, as
-                                                           the host lb2 with its labels
+                           test rules on saved exports, without an agent
+  quorate collect explain --graph site.yaml --on lb2
+                           test rules on the current exports, with the name and
+                           labels of lb2
 
-A file with exports: {\"v\": 1, \"exports\": [{\"from\": HOST, \"kind\": KIND, \"name\": NAME,
-\"channel\": CHANNEL, \"labels\": {...}, \"to\": [HOST], \"fields\": {...}}, ...],
-\"hosts\": {HOST: {\"labels\": {...}, \"authenticated\": true}}}
+Format of the file for --exports:
+  {\"v\": 1,
+   \"exports\": [{\"from\": HOST, \"kind\": KIND, \"name\": NAME, \"channel\": CHANNEL,
+                \"labels\": {...}, \"to\": [HOST], \"fields\": {...}}, ...],
+   \"hosts\": {HOST: {\"labels\": {...}, \"authenticated\": true}}}
 
 Exit codes: 0 done; 1 no such export, a file with mistakes, or no agent answers; 2 invalid \
 command line.";
@@ -50,22 +54,25 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or which condition failed
     Explain(ExplainArgs),
-    /// Accept a changed store or a smaller set of exports
+    /// Confirm that this host may drop exports that have disappeared from the store
     Accept(AcceptArgs),
 }
 
 #[derive(clap::Args)]
 #[command(
     after_help = "If the store was emptied, restored or replaced, the agent keeps the exports that \
-it has collected. A collect rule also keeps them if more of them disappear than its `max_drop` \
-allows. `quorate status` reports this until you run this command.\n\n\
+it has collected. A collect rule also keeps its previous exports if it loses more than its \
+`max_drop` allows. `quorate status` reports both cases. Run this command to continue with the \
+exports that the store has now.\n\n\
 Exit codes: 0 done; 1 no agent answers; 2 invalid command line."
 )]
 struct AcceptArgs {
-    /// Accept the current exports of this collect rule, even if most of them have disappeared
+    /// Let this collect rule drop the exports that have disappeared, even if that exceeds its
+    /// `max_drop`
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
-    /// Accept the store, even if it was replaced or is older than before
+    /// Use the store's current exports, even if the store was replaced or restored to an older
+    /// state
     #[arg(long)]
     store: bool,
     #[command(flatten)]
@@ -75,7 +82,7 @@ struct AcceptArgs {
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 struct ExplainArgs {
-    /// Show the steps for one export: KIND[NAME]
+    /// Show step by step how the rules treat one export: KIND[NAME]
     resource: Option<String>,
     /// Show only the exports of HOST
     #[arg(long, value_name = "HOST")]
@@ -145,7 +152,9 @@ fn accept(args: &AcceptArgs) -> ExitCode {
                 (Some(rule), true) => {
                     format!("rule {rule} accepted; missing exports are no longer collected\n")
                 }
-                (None, false) => "nothing to accept: the store is already in use\n".to_owned(),
+                (None, false) => {
+                    "nothing to accept: the agent already uses the current store\n".to_owned()
+                }
                 (Some(rule), false) => format!("nothing to accept for rule {rule}\n"),
             };
             super::exit_after(std::io::stdout().write_all(text.as_bytes()))
@@ -180,8 +189,8 @@ fn explain_agent(which: &Which) -> Result<Vec<Explained>, Failure> {
         .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
 }
 
-/// Asks the agent of this host, if `host` is this host. The collect rules of other hosts are only
-/// in their own graph files.
+/// Asks the local agent for the explanation. Fails if `host` is another host, because an agent
+/// knows only its own collect rules.
 fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
     let status = which.answer(Topic::Status).map_err(Some)?;
     let status: serde_json::Value = serde_json::from_str(&status).unwrap_or_default();
@@ -189,8 +198,8 @@ fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
         return explain_agent(which);
     }
     Err(Some(format!(
-        "the collect rules of {host} are in its own graph file; pass it with --graph, or run this \
-         command on {host}"
+        "the collect rules of {host} are in its own graph file; pass that file with --graph, or \
+         run this command on {host}"
     )))
 }
 
@@ -237,8 +246,8 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
-/// Applies the rules of a file to these exports. `proved` is the revision since which the store has
-/// checked the identity of writers.
+/// Applies the rules of a file to these exports. `proved` is the store revision from which etcd
+/// authentication has verified all writers.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

@@ -1,7 +1,8 @@
-//! Shell completion: the scripts, and the host and export names that they request from an agent.
+//! Shell completion: generates the scripts, and supplies them with host and export names from the
+//! agent.
 //!
-//! Other hosts choose the names of their exports. Names with characters that are special in a shell
-//! are therefore left out.
+//! Names with special shell characters are left out, because export names come from other hosts and
+//! cannot be trusted.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -19,7 +20,7 @@ use crate::exchange::requests::{Answer, Request};
 /// How long a shell may wait for names.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Arguments of `complete`, which scripts call.
+/// Arguments of `complete`, which the completion scripts call.
 #[derive(clap::Args)]
 pub(super) struct Args {
     what: What,
@@ -67,7 +68,8 @@ fn is_plain(word: &str) -> bool {
     word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._/@+-[]".contains(&byte))
 }
 
-/// Returns the completion script for a shell, extended with names from the store.
+/// Returns the completion script for a shell. The script also completes hosts, exports and deploy
+/// numbers.
 pub(super) fn script(shell: Shell, command: &mut clap::Command) -> String {
     let mut bytes = Vec::new();
     clap_complete::generate(shell, command, "quorate", &mut bytes);
@@ -104,7 +106,7 @@ _quorate_words() {
         get | explain) [[ "${cur}" == -* ]] || what=exports ;;
     esac
     if [[ -n "${what}" ]]; then
-        # One by one: a list of words would be expanded, and KIND[NAME] is a pattern of files.
+        # Read line by line. Otherwise, bash would expand KIND[NAME] as a file name pattern.
         COMPREPLY=()
         while IFS= read -r word; do
             COMPREPLY+=("${word}")

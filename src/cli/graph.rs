@@ -14,22 +14,26 @@ use crate::picture::{self, Picture};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate graph site.yaml                              list the resources in running order
-  quorate graph site.yaml --format svg > site.svg      write an image
+  quorate graph site.yaml      list the resources in the order in which they run
+  quorate graph site.yaml --format svg > site.svg
   quorate graph site.yaml --format dot | dot -Tpng -o site.png
-  quorate graph site.yaml --format mermaid             for a Markdown page or a wiki
-  quorate graph --format json                          print the graph of the running agent
+                               write an SVG or PNG image
+  quorate graph site.yaml --format mermaid
+                               print a diagram for a Markdown page or a wiki
+  quorate graph --format json  print the graph of the running agent
 
 Solid lines are declared edges, dashed lines are automatic edges. Edges with `notify` are \
 marked. Dotted resources are not applied on this host: they are only exported, or not collected \
 yet.
 
-The JSON form: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
-  resource  id (KIND[NAME]), kind, name, standing (local, collected, hidden: exported and not
-            applied here, awaited: not collected yet), exported, from (the hosts that export it),
-            state (null for a file; see `quorate status`)
-  edge      from, to (ids; from runs first), automatic, notify, name (or null)
-Later versions can add keys, but remove none.
+JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
+  resource  id (KIND[NAME]), kind, name, standing, exported, from (the exporting
+            hosts), state (as in `quorate status`; null if FILE is given)
+  standing  local, collected, hidden (exported, but not applied on this host) or
+            awaited (not collected yet)
+  edge      from (the id that runs first), to (the id that runs afterwards),
+            automatic, notify, name (or null)
+Later versions can add keys, but do not remove any.
 
 Exit codes: 0 done; 1 the file has mistakes, or no agent answers; 2 invalid command line.";
 
@@ -37,7 +41,7 @@ Exit codes: 0 done; 1 the file has mistakes, or no agent answers; 2 invalid comm
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// Graph file; without it, show the graph of the running agent
+    /// Graph file [default: the graph of the running agent]
     file: Option<PathBuf>,
     /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
@@ -48,7 +52,7 @@ pub(super) struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// One line per resource, in the order of the runs
+    /// One line per resource, in the order in which the resources run
     Text,
     /// DOT, the language of Graphviz
     Dot,
@@ -90,7 +94,7 @@ fn of_file(file: &Path) -> Result<Picture, ()> {
     if check::print(&name, &text, &findings) > 0 {
         return Err(());
     }
-    // Without errors, the file can be parsed and compiled.
+    // The check found no errors, so `program` is set.
     let program = program.ok_or(())?;
     let compiled = graph::compile(&program, &[]).map_err(|findings| {
         check::print(&name, &text, &findings);

@@ -12,14 +12,17 @@ use crate::exchange::requests::{Answer, HostRow, Request};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate host list                          list all hosts, their labels and number of exports
-  quorate host label web1 role=web dc-       set the label role, remove the label dc
-  quorate host label web1 quorate/vote=no    do not let web1 vote in the cluster
-  quorate host decommission web9             take web9 out of service
-  quorate host decommission web9 --undo      put web9 back into service
+  quorate host list                     list hosts with labels and export counts
+  quorate host label web1 role=web dc-  set the label `role` and remove `dc`
+  quorate host label web1 quorate/vote=no
+                                        do not let web1 vote in the cluster
+  quorate host decommission web9        take web9 out of service
+  quorate host decommission web9 --undo
+                                        put web9 back into service
 
-Only operators can set labels, so rules can rely on them: `hosts: {labels: {role: web}}`, \
-`to: {labels: ...}`, `where: {host_labels: ...}`, `{{ me.labels.role }}`.
+Only operators can set labels, so rules can safely select hosts by label. For example: \
+`hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: {host_labels: ...}`, \
+`{{ me.labels.role }}`.
 The label quorate/vote controls which hosts can vote: a host with `no` loses its vote. Once any \
 host has `yes`, only hosts with `yes` get a vote.";
 
@@ -62,10 +65,11 @@ enum Verb {
     /// Take a host out of service
     #[command(after_help = format!(
         "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 --undo\n\n\
-         Other hosts no longer collect its exports, even while its agent is running. The host \
-         loses its vote, and its certificate is not renewed. Its agent publishes no exports and \
-         writes no `kv`. After `quorate cluster auth enable`, etcd rejects all its writes. Other \
-         hosts remove what they collected from it if their rule has `gone: remove`. To lock out a \
+         Other hosts no longer collect the exports of a decommissioned host, even while its agent \
+         is running. The host loses its vote, and its certificate is not renewed. Its agent \
+         publishes no exports and does not write `kv` resources to the store. After \
+         `quorate cluster auth enable`, etcd rejects all its writes. Resources that were collected \
+         from that host are removed wherever the collect rule has `gone: remove`. To lock out a \
          stolen host, run `quorate cluster expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
@@ -82,7 +86,7 @@ enum Verb {
     },
 }
 
-/// A label to set, with its value, or to remove.
+/// A label's key and its new value. `None` removes the label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Change(String, Option<String>);
 

@@ -8,7 +8,7 @@ const PORT: u16 = 9233;
 
 /// The names of the option.
 const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
-/// Words that can follow the option if it has no value. Another option can follow it, too.
+/// The subcommands of `run`. If one of them follows the option, it is not the option's value.
 const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
 
 /// The address that is used if the option has no value.

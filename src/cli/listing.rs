@@ -55,7 +55,8 @@ pub(super) fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Formats the table: state, its age, next retry, origin, id, and an error or other note.
+/// Formats the resource table. The columns are state, time in that state, next retry, origin, id,
+/// and an error or other note.
 pub(super) fn render(status: &Value, filter: &Filter, now_ms: u64) -> String {
     let mut rows = vec![["STATE", "SINCE", "RETRY", "FROM", "RESOURCE"].map(str::to_owned)];
     let mut notes = vec![String::new()];
@@ -101,7 +102,8 @@ fn names(list: &Value) -> String {
     replace_control_characters(&names.join(", "))
 }
 
-/// Replaces control characters. Text from other hosts must not control the terminal or add lines.
+/// Replaces control characters, so that text from other hosts cannot control the terminal or add
+/// lines.
 fn replace_control_characters(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

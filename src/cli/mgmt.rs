@@ -1,5 +1,5 @@
-//! Flags of `mgmt run` 0.0.21 that have no function here. They are accepted with a warning that
-//! names the replacement.
+//! Flags of `mgmt run` 0.0.21 that have no function in quorate. They are accepted with a warning
+//! that names the replacement.
 
 use std::path::PathBuf;
 

@@ -37,34 +37,36 @@ pub const EXIT_FAILED: u8 = 1;
 /// The command line is invalid.
 pub const EXIT_USAGE: u8 = 2;
 
-/// The message if an answer of the agent is not understood.
+/// The error message for an answer from the agent that the command cannot interpret.
 const UNEXPECTED_ANSWER: &str =
     "unexpected answer from the agent; it may run another version of quorate";
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate run yaml site.yaml                 apply a graph on this host and keep it applied
-  quorate run --noop yaml site.yaml          show what would change, without changing it
-  quorate check site.yaml                    list all mistakes in a file
+  quorate run yaml site.yaml            apply a graph and keep it applied
+  quorate run --noop yaml site.yaml     only show what would change
+  quorate check site.yaml               list all mistakes in a file
   quorate run --hostname h1 --ideal-cluster-size 3 yaml site.yaml
-                                             create a cluster
-  quorate run --hostname h2 --seeds http://127.0.0.1:2379 --client-urls http://127.0.0.1:2381 \\
+                                        create a cluster
+  quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
+      --client-urls http://127.0.0.1:2381 \\
       --server-urls http://127.0.0.1:2382 yaml site.yaml
-                                             join it from a second terminal
-  quorate run --client-urls https://h1:2379 --server-urls https://h1:2380 yaml site.yaml
-                                             create a cluster with TLS
-  quorate cluster token                      create a join token for one host
-  quorate run --seeds https://h1:2379 --token TOKEN --client-urls https://h2:2379 \\
-      --server-urls https://h2:2380 yaml site.yaml
-                                             join the cluster from another host
-  quorate status                             show what the agent of this host is doing
-  quorate status --watch                     show it again after each change
-  quorate cluster status                     show the hosts of the cluster, and pending changes
-  quorate collect explain                    show which exports this host collects, and why
-  quorate exports list                       list the exports of all hosts
-  quorate host label web1 role=web           label a host, so that rules can select it
-  quorate graph site.yaml --format svg       draw a graph
-  quorate schema --output quorate.json       write the JSON Schema of graph files, for editors
+                                        join the cluster from a second terminal
+  quorate run --client-urls https://h1:2379 \\
+      --server-urls https://h1:2380 yaml site.yaml
+                                        create a cluster with TLS
+  quorate cluster token                 create a join token for one host
+  quorate run --seeds https://h1:2379 --token TOKEN \\
+      --client-urls https://h2:2379 --server-urls https://h2:2380 yaml site.yaml
+                                        join the cluster from another host
+  quorate status                        show what this host's agent is doing
+  quorate status --watch                show the status again after each change
+  quorate cluster status                show hosts, members and pending changes
+  quorate collect explain               explain which exports this host collects
+  quorate exports list                  list the exports of all hosts
+  quorate host label web1 role=web      label web1, so that rules can select it
+  quorate graph site.yaml --format svg  draw a graph
+  quorate schema --output quorate.json  write the JSON Schema of graph files
 
 Exit codes:
   0    done
@@ -97,11 +99,11 @@ enum Command {
     State(state::Args),
     /// Show which exports this host collects, and why
     Collect(collect::Args),
-    /// Show the exports of all hosts, and control who may export what
+    /// Show the exports of all hosts, and manage the export policy
     Exports(exports::Args),
     /// List, label and decommission hosts
     Host(host::Args),
-    /// Deploy a directory to all hosts that run `empty`
+    /// Deploy a directory to all hosts that were started with `quorate run empty`
     Deploy(Box<deploy::Args>),
     /// Draw the graph of a file or of the running agent
     Graph(graph::Args),
@@ -122,7 +124,7 @@ enum Command {
     Complete(complete::Args),
 }
 
-/// Runs the program. The first argument is its name.
+/// Runs the program. The first item of `args` is the program name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = listen::insert_default_address(args.into_iter().collect());
     if let Some(answer) = legacy::suggest_current_syntax(&args) {

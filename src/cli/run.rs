@@ -1,4 +1,4 @@
-//! `quorate run`: its options, and the settings that they lead to.
+//! `quorate run`: parses the options and converts them to the agent's settings.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,18 +20,20 @@ use crate::ident::HostName;
 the agent is not part of a cluster, and keeps its store in memory.\n\
 After TERM, the host stays a member of the cluster. After INT (ctrl-c), it leaves the cluster.\n\
 QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
---log-format json, the log lines of a run have the fields `resource`, `kind` and `run`.\n\n\
+--log-format json, lines logged while a resource runs have the fields `resource`, `kind` and \
+`run`.\n\n\
 Examples:\n  \
 quorate run yaml site.yaml\n  \
-quorate run --collect rules.yaml yaml site.yaml      (collect rules in a separate file)\n  \
+quorate run --collect rules.yaml yaml site.yaml  add rules from a second file\n  \
 quorate run --log-format json yaml site.yaml 2> agent.log\n  \
-quorate run --prometheus-listen yaml site.yaml       (curl http://127.0.0.1:9233/metrics)"
+quorate run --prometheus-listen yaml site.yaml\n  \
+curl http://127.0.0.1:9233/metrics               read that agent's metrics"
 )]
 pub(super) struct Args {
     #[command(subcommand)]
     front_end: FrontEnd,
 
-    /// File with more collect rules, which come after those of the graph file
+    /// File with more collect rules; they are checked after the rules in the graph file
     #[arg(
         long,
         global = true,
@@ -64,7 +66,7 @@ pub(super) struct Args {
     prefix: Option<PathBuf>,
     /// Use a temporary state directory
     ///
-    /// The host always leaves the cluster when its agent stops.
+    /// With this option, the host always leaves the cluster when its agent stops.
     #[arg(
         long,
         global = true,
@@ -127,7 +129,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     advertise_server_urls: Vec<String>,
-    /// Desired number of voters; only the host that creates the cluster uses it [default: 5]
+    /// Desired number of voters; used only when this host creates the cluster [default: 5]
     #[arg(long, global = true, env = "QUORATE_IDEAL_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
     ideal_cluster_size: Option<u16>,
@@ -137,11 +139,12 @@ pub(super) struct Args {
     dead_after: Option<u64>,
     /// Minimum number of voters [default: 1]
     ///
-    /// No automatic change goes below it. Only the host that creates the cluster uses this value.
+    /// No automatic change reduces the number of voters below this minimum. Only the host that
+    /// creates the cluster uses this value.
     #[arg(long, global = true, env = "QUORATE_MIN_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
     min_cluster_size: Option<u16>,
-    /// Allow an even number of voters; only the host that creates the cluster uses it
+    /// Allow an even number of voters; used only when this host creates the cluster
     #[arg(long, global = true, env = "QUORATE_ALLOW_EVEN", help_heading = "Cluster")]
     allow_even: bool,
     /// Failure zone of this host, such as a rack; voters are spread over zones
@@ -181,11 +184,11 @@ pub(super) struct Args {
     /// Do not join the cluster again after this host was removed from it
     #[arg(long, global = true, env = "QUORATE_NO_REJOIN", help_heading = "Cluster")]
     no_rejoin: bool,
-    /// Size limit of etcd's database in MiB; use the same on all hosts [default: 2048]
+    /// Size limit of etcd's database in MiB; must match on all hosts [default: 2048]
     #[arg(long, global = true, env = "QUORATE_ETCD_QUOTA", value_name = "MIB",
         value_parser = clap::value_parser!(u64).range(4..=8_192), help_heading = "Cluster")]
     etcd_quota: Option<u64>,
-    /// Heartbeat interval of etcd in milliseconds; use the same on all hosts [default: a tenth of
+    /// Heartbeat interval of etcd in milliseconds; must match on all hosts [default: a tenth of
     /// --etcd-election]
     #[arg(
         long,
@@ -195,10 +198,10 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     etcd_heartbeat: Option<u32>,
-    /// Election timeout of etcd in milliseconds; use the same on all hosts [default: 1000]
+    /// Election timeout of etcd in milliseconds; must match on all hosts [default: 1000]
     ///
     /// The voters elect another leader after this time without a heartbeat. 200 works well for
-    /// hosts at one site.
+    /// hosts in the same data centre.
     #[arg(
         long,
         global = true,
@@ -270,7 +273,8 @@ pub(super) struct Args {
     noop: bool,
     /// Withdraw the exports of this host when the agent stops
     ///
-    /// Without this option, they stay published for 60 s, so that a restart does not remove them.
+    /// Without this option, the exports stay published for 60 s, so that a restart does not remove
+    /// them.
     #[arg(long, global = true, env = "QUORATE_WITHDRAW", help_heading = "Behaviour")]
     withdraw: bool,
     /// Count the host as converged only when its changes are on disk and survive a power failure
@@ -337,7 +341,7 @@ enum FrontEnd {
         /// Graph file; `-` reads standard input once
         file: PathBuf,
     },
-    /// Run without a graph file; in a cluster, follow `quorate deploy`
+    /// Run without a graph file; in a cluster, apply the graphs that `quorate deploy` sends
     Empty,
 }
 
@@ -385,8 +389,8 @@ fn start_logging(format: LogFormat) {
     }
 }
 
-/// Whether this is a valid part of a log filter. An unknown word would count as the name of a
-/// module and would hide all other messages.
+/// Whether this is a valid part of a log filter. Unknown words are invalid, because `tracing` would
+/// treat them as module names and hide all other messages.
 fn is_directive(text: &str) -> bool {
     const LEVELS: [&str; 11] =
         ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];
@@ -412,8 +416,8 @@ fn is_directive(text: &str) -> bool {
     }
 }
 
-/// Creates the log filter. The span around each run is only useful in JSON logs, since text
-/// messages name the resource themselves. A filter that names this span still shows it.
+/// Creates the log filter. Text logs hide the span of each resource run, because their messages
+/// already name the resource. To show the span, name it in `wanted`.
 fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     let default = "quorate=info,warn";
     let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);
@@ -425,7 +429,7 @@ fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     }
 }
 
-/// Converts the options to settings, or returns what is wrong with them.
+/// Converts the options to settings, or returns an error message.
 fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, String> {
     let host = host_name(args.hostname.as_deref())
         .map_err(|refusal| agent::as_given(&variables, &refusal))?;
@@ -434,7 +438,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
     let metrics = args.prometheus_listen.or(usual);
     let metrics = metrics.map(|address| MetricsSettings { address, insecure_network });
     let timers = Timers::new(args.etcd_heartbeat, args.etcd_election).map_err(|e| e.to_string())?;
-    // Standard input and pipes can only be read once.
+    // Do not reload standard input or a pipe, because it can be read only once.
     let follow = !args.no_watch
         && !args.file().is_some_and(|file| agent::graph_file::read::is_stream(&file));
     let clustered = !args.seeds.is_empty()

@@ -7,7 +7,9 @@ use std::process::ExitCode;
 const EXAMPLES: &str = "\
 Examples:
   quorate schema --output ~/.config/quorate.schema.json
-  # yaml-language-server: $schema=~/.config/quorate.schema.json     the first line of a graph file
+
+Then start each graph file with this line:
+  # yaml-language-server: $schema=~/.config/quorate.schema.json
 
 Editors use the schema to complete and check names and types. `quorate check` finds more mistakes: \
 duplicate names, edges to missing resources, cycles, and invalid values of fields.";

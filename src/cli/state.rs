@@ -11,14 +11,15 @@ use crate::cluster::shell::state_folder::reset::Keep;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate state reset --hostname h2          forget the cluster, but keep the identity of the host
+  quorate state reset --hostname h2  forget the cluster, but keep h2's identity
   quorate state reset --new-identity --prefix /var/lib/quorate/h2
-                                             for a copied state directory, as on a cloned machine
+                                     reset a copied state directory, for example
+                                     on a cloned machine
 
 The data and certificates of the cluster are moved to archive/ in the state directory. With \
 --new-identity, the host's own keys and passwords are moved, too. Nothing is deleted. Snapshots \
-stay in place. To join a cluster with TLS again, the host needs a new token from `quorate cluster \
-token`. `quorate cluster rejoin` keeps the certificates.
+stay in place. To join a cluster with TLS again, the host needs a new token from \
+`quorate cluster token`. To keep the certificates, use `quorate cluster rejoin` instead.
 
 Exit codes: 0 done; 1 an error; 2 invalid command line; 3 rejected: the agent is running, or this \
 is not a state directory.";
@@ -40,7 +41,8 @@ enum Verb {
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 struct Reset {
-    /// Also create a new identity, because this directory is a copy from another host
+    /// Also create a new host identity; use this if the state directory was copied from another
+    /// host
     #[arg(long)]
     new_identity: bool,
     #[command(flatten)]

@@ -15,13 +15,14 @@ use crate::ident::counted;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate status                             show the state of this host
-  quorate status --wide                      also list all resources, with the time in their state,
-                                             the next retry, and the hosts that export them
-  quorate status --failed                    list only resources that failed or are blocked
-  quorate status --resource 'file[/etc/*'    list only resources whose id matches
-  quorate status --watch                     show the state again after each change
-  quorate status --json --watch              print one JSON document per line, for programs
+  quorate status                 show the state of this host
+  quorate status --wide          also list each resource with its state, the age
+                                 of that state, its next retry and its origin
+  quorate status --failed        list only resources that failed or are blocked
+  quorate status --resource 'file[/etc/*'
+                                 list only resources that match the pattern
+  quorate status --watch         show the state again after each change
+  quorate status --json --watch  print one line of JSON after each change
 
 Exit codes: 0 healthy; 1 no running agent, a failed or blocked resource, an export that is not \
 applied or not published, or a rejected graph file; 2 invalid command line. With --watch: 0 after \
@@ -45,7 +46,7 @@ pub(super) struct Args {
     /// Also list all resources
     #[arg(long)]
     wide: bool,
-    /// List only resources whose id (KIND[NAME]) matches; `*` matches any text
+    /// List only resources whose id (KIND[NAME]) matches PATTERN; `*` matches any text
     #[arg(long, value_name = "PATTERN")]
     resource: Option<String>,
     /// List only resources that failed or are blocked
@@ -122,7 +123,8 @@ fn resources(status: &Value) -> impl Iterator<Item = &Value> {
 fn render(status: &Value) -> String {
     let mut out = String::new();
     let mut line = |key: &str, value: String| {
-        // Text from other hosts must not control the terminal or add lines.
+        // Replace control characters, so that text from other hosts cannot control the terminal or
+        // add lines.
         let value = value.replace(char::is_control, "\u{fffd}");
         // Writing to a string cannot fail.
         let _written = writeln!(out, "{key:<10} {value}");
@@ -194,7 +196,7 @@ fn render(status: &Value) -> String {
     out
 }
 
-/// Which hosts run which deploy, the newest one first: `3: h1 h2, 2: h3`.
+/// Lists the hosts of each deploy, newest deploy first, for example `3: h1 h2, 2: h3`.
 fn deploys(status: &Value) -> String {
     let mut hosts: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     for (host, id) in status["deploys"].as_object().into_iter().flatten() {
@@ -204,7 +206,7 @@ fn deploys(status: &Value) -> String {
         0 => format!("none: {}", hosts.join(" ")),
         id => format!("{id}: {}", hosts.join(" ")),
     };
-    // If no host runs a deploy, there is nothing to compare.
+    // Omit the line if no host runs a deploy.
     let some = hosts.keys().any(|id| *id > 0);
     if some { hosts.iter().rev().map(one).collect::<Vec<_>>().join(", ") } else { String::new() }
 }
@@ -216,7 +218,7 @@ fn convergence_obstacles(status: &Value) -> Vec<String> {
     let more = all.len().saturating_sub(MAX_OBSTACLES);
     all.truncate(MAX_OBSTACLES);
     if more > 0 {
-        all.push(format!("and {more} more; `quorate status --wide` shows all"));
+        all.push(format!("and {more} more; `quorate status --wide` shows all resources"));
     }
     all
 }

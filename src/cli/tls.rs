@@ -11,16 +11,16 @@ use crate::cluster::tls::{Secret, TlsFlags};
 pub(super) struct Args {
     /// One-time join token from `quorate cluster token`, to get a certificate for this host
     ///
-    /// Other users of this machine can see it in the process list. It is safer to use the variable
-    /// or --token-file.
+    /// Other users of this machine can see the token in the process list. It is safer to use
+    /// --token-file or the environment variable.
     #[arg(long, global = true, env = "QUORATE_TOKEN", value_name = "TOKEN",
         hide_env_values = true, value_parser = secret)]
     token: Option<Secret>,
     /// File with the join token; other users must not be able to read it
     #[arg(long, global = true, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Port where voters issue certificates to joining hosts; use the same on all hosts [default:
-    /// the client port plus 2]
+    /// Port where voters issue certificates to joining hosts; must match on all hosts [default: the
+    /// client port plus 2]
     #[arg(long, global = true, env = "QUORATE_JOIN_PORT", value_name = "PORT",
         value_parser = clap::value_parser!(u16).range(1..))]
     join_port: Option<u16>,
@@ -30,7 +30,7 @@ pub(super) struct Args {
     /// Private key of the certificate
     #[arg(long, global = true, env = "QUORATE_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// CA certificates to check the certificates of all other hosts with
+    /// CA certificates for verifying the certificates of all other hosts
     #[arg(long, global = true, env = "QUORATE_TRUSTED_CA_FILE", value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
     /// Certificate for connections between members [default: --cert-file]
@@ -42,15 +42,15 @@ pub(super) struct Args {
     /// CA certificates for connections between members [default: --trusted-ca-file]
     #[arg(long, global = true, env = "QUORATE_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// User of an existing etcd cluster; with --no-server
+    /// User name for an external etcd cluster; use with --no-server
     #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME")]
     user: Option<String>,
-    /// File with the password of the user
+    /// File with the password of the etcd user
     #[arg(long, global = true, env = "QUORATE_PASSWORD_FILE", value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "the form that clap asks for")]
+#[expect(clippy::unnecessary_wraps, reason = "clap requires value parsers to return a Result")]
 fn secret(text: &str) -> Result<Secret, std::convert::Infallible> {
     Ok(Secret::from(text))
 }

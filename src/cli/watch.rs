@@ -20,7 +20,8 @@ use crate::agent::tell;
 
 /// The maximum length of a line in bytes, enough for some hundred thousand resources.
 const LINE_BYTES_MAX: u64 = 64 << 20;
-/// How often the ages on a terminal are updated. This needs no request to the agent.
+/// How often the SINCE and RETRY columns are redrawn on a terminal. This needs no request to the
+/// agent.
 const AGE_INTERVAL: Duration = Duration::from_secs(1);
 /// The assumed height of a terminal that does not report its size.
 const DEFAULT_ROWS: u16 = 24;
@@ -110,7 +111,8 @@ impl Lines {
     }
 }
 
-/// The output. A terminal is redrawn. Otherwise, only new lines are printed.
+/// Prints each status. On a terminal, it redraws the screen. In a file or pipe, it prints only new
+/// lines.
 struct Screen<'a> {
     view: &'a View,
     terminal: bool,
@@ -142,8 +144,8 @@ impl<'a> Screen<'a> {
         } else if self.view.json {
             text
         } else {
-            // Compare the lines without their ages, so that a line that only got older is not
-            // printed again.
+            // Ignore elapsed times in the comparison, so that a line is not printed again only
+            // because time has passed.
             new_lines(&text, &self.view.show(status, 0), &mut self.shown)
         };
         let mut stdout = std::io::stdout().lock();
@@ -152,7 +154,8 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the new lines of `text`. `keys` has the same lines without their ages.
+/// Returns the lines of `text` that the previous status did not have. The comparison uses `keys`,
+/// which has the same lines without elapsed times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

@@ -14,16 +14,18 @@ use crate::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster auth status                show whether it is enabled, and who can export what
-  quorate cluster auth enable                let each host write only its own keys
+  quorate cluster auth status   show whether authentication is enabled, and what
+                                each host may export
+  quorate cluster auth enable   let each host write only its own keys
   quorate cluster auth enable --channel vhosts
-                                             also allow exports to this channel
-  quorate cluster auth disable               let every host with a certificate write all keys
+                                also allow exports to the channel `vhosts`
+  quorate cluster auth disable  let every host with a certificate write all keys
 
-Run these commands on a voter of a cluster that issues its own certificates. etcd identifies each \
-host by the name in its certificate. `quorate exports policy` decides what a host can export. \
-Powerful kinds such as `exec` need a rule that allows them. After `enable`, hosts publish their \
-exports again. For etcdctl, an operator certificate is stored next to the voter's certificate.";
+Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host by \
+the name in its certificate. `quorate exports policy` decides what a host can export. Kinds that \
+run programs or change the system, such as `exec`, need an `allow` rule in the policy. After \
+`enable`, hosts publish their exports again. For etcdctl, an operator certificate is stored next \
+to the voter's certificate.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -47,7 +49,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate of a machine that deploys without an agent
+    /// Revoke the certificate that a machine without an agent uses for deploys
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]
@@ -113,7 +115,7 @@ fn text(row: &AuthRow) -> String {
         lines.push(format!("{host}{user} {verb} {grants}"));
     }
     if !row.deployers.is_empty() {
-        lines.push(format!("may deploy from elsewhere: {}", row.deployers.join(", ")));
+        lines.push(format!("may deploy without an agent: {}", row.deployers.join(", ")));
     }
     if let Some(why) = &row.obstacle {
         lines.push(format!("cannot change authentication on this host: {why}"));
@@ -121,7 +123,8 @@ fn text(row: &AuthRow) -> String {
     lines.iter().map(|line| shown_line(line) + "\n").collect()
 }
 
-/// Replaces control characters. Text from other hosts must not control the terminal or add lines.
+/// Replaces control characters, so that text from other hosts cannot control the terminal or add
+/// lines.
 fn shown_line(line: &str) -> String {
     match line.chars().any(char::is_control) {
         true => shown(line),

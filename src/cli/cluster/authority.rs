@@ -13,16 +13,16 @@ use crate::cluster::tls::succession::{Stage, Step, View};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster authority status           show whether the CA is being replaced
-  quorate cluster authority change           replace the CA, for example after a member was
-                                             stolen
+  quorate cluster authority status  show whether the CA is being replaced
+  quorate cluster authority change  replace the CA, for example after a voting
+                                    host was stolen
 
 First, all hosts trust both the old and the new CA. Then each host gets a new certificate, and all \
 hosts stop trusting the old CA. All agents restart twice, one at a time, without interrupting \
-writes. If the command is interrupted, run it again. A host that is off in the meantime needs a \
-new token: start it with `quorate run --token-file`. Run this command on a voter.";
+writes. If the command is interrupted, run it again. A host that is offline during the replacement \
+needs a new join token: start it with `quorate run --token-file`. Run this command on a voter.";
 
-/// How often to check whether all hosts are ready. They do not report it by themselves.
+/// How often to poll whether all hosts have finished a stage. No event reports this.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `cluster authority`.
@@ -84,8 +84,8 @@ fn request_step(folder: &std::path::Path, step: Step) -> Result<View, CommandErr
 fn describe(view: &View) -> String {
     let state = match view.stage {
         None => "the cluster uses its first CA",
-        Some(Stage::Trust) => "replacing the CA: all hosts start to trust the new one",
-        Some(Stage::Issue) => "replacing the CA: the new one issues certificates for all hosts",
+        Some(Stage::Trust) => "replacing the CA: all hosts start to trust the new CA",
+        Some(Stage::Issue) => "replacing the CA: each host gets a certificate from the new CA",
         Some(Stage::Done) => "the CA was replaced",
     };
     match view.waiting.is_empty() {
@@ -128,14 +128,14 @@ impl Change<'_> {
         while !view.waiting.is_empty() {
             if began.elapsed() > self.pace.timeout() {
                 let sentence = format!(
-                    "these hosts are not ready: {}; upgrade their agents if they are older than \
-                     this one, or stop them, and run this command again",
+                    "these hosts are not ready: {}; stop their agents, or upgrade them if they run \
+                     an older version; then run this command again",
                     view.waiting.join(", ")
                 );
                 return Err(CommandError { code: EXIT_TIME, sentence });
             }
             std::thread::sleep(CHECK_INTERVAL);
-            // An agent that is restarting does not answer for a moment.
+            // Ignore errors, because the agent does not answer while it restarts.
             if let Ok(now) = request_step(self.folder, Step::Show) {
                 *view = now;
             }

@@ -1,5 +1,5 @@
-//! `quorate cluster size|leave|remove|move-leader|away`. The first three print their plan, start
-//! the change and wait for it.
+//! `quorate cluster size|leave|remove|move-leader|away`. `size`, `leave` and `remove` print their
+//! plan, start the change and wait for it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,39 +17,39 @@ use crate::ident::counted;
 
 const SIZE: &str = "\
 Examples:
-  quorate cluster size                       show the desired number of voters, and pending steps
-  quorate cluster size 5                     print the plan, start the change, and wait for it
-  quorate cluster size 3 --dry-run           only print the plan
-  quorate cluster size 5 --no-wait           do not wait for the change
+  quorate cluster size              show the desired size and the pending steps
+  quorate cluster size 5            print the plan, then wait for 5 voters
+  quorate cluster size 3 --dry-run  only print the plan
+  quorate cluster size 5 --no-wait  start the change, but do not wait for it
 
-Choose an odd number: 4 voters tolerate one failure, like 3. With --no-wait, or after ctrl-c, the \
-change continues.";
+Choose an odd number: 4 voters tolerate only one failure, the same as 3 voters. The change \
+continues in the background if you pass --no-wait or press ctrl-c.";
 
 const LEAVE: &str = "\
 Examples:
-  quorate cluster leave                      this host leaves the cluster, and its agent stops
-  quorate cluster leave h3                   another host leaves the cluster
-  quorate cluster leave h3 --dry-run         only print the plan
+  quorate cluster leave               make this host leave, and stop its agent
+  quorate cluster leave h3            make h3 leave the cluster
+  quorate cluster leave h3 --dry-run  only print the plan
 
-The host moves its data to archive/ in its state directory. It joins again when its agent is \
-started again.";
+The host moves its data to archive/ in its state directory. The host rejoins the cluster at the \
+next start of its agent.";
 
 const REMOVE: &str = "\
 Examples:
-  quorate cluster remove h3                  remove a dead host that no other host can replace
+  quorate cluster remove h3          remove a dead host that has no replacement
+  quorate cluster remove h3 --force  remove h3 even if it is not dead
   quorate cluster remove h3 --force --dry-run
-                                             print the plan for a host that is not dead
-  quorate cluster remove h3 --force          remove it
+                                     only print the plan for a forced removal
 
 A dead voter is replaced automatically if another host can take its place.";
 
-/// How long to wait.
+/// The options that `size`, `leave` and `remove` share.
 #[derive(clap::Args)]
 pub(super) struct Wait {
     /// Do not wait until the change is done
     #[arg(long)]
     no_wait: bool,
-    /// How long to wait, in seconds
+    /// How long to wait for the change, in seconds
     #[arg(long, value_name = "SECONDS", default_value = "60",
         value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
@@ -121,13 +121,13 @@ pub(super) struct MoveLeader {
 #[command(after_help = format!(
     "Examples:\n  quorate cluster away h2 2h             h2 is down for up to two hours\n  \
      quorate cluster away h2 0              cancel the announcement\n\n\
-     The voter does not count as dead before that time is over. The announcement ends when its \
-     agent starts again.\n\n{EXIT_CODES}"
+     During the announced downtime, the host does not count as dead. The announcement ends early \
+     when the host's agent starts again.\n\n{EXIT_CODES}"
 ))]
 pub(super) struct Away {
     /// The host
     host: String,
-    /// Maximum downtime: 90s, 30m, 2h or 1d; 0 cancels the announcement
+    /// Maximum downtime, for example 90s, 30m, 2h or 1d; 0 cancels the announcement
     #[arg(value_parser = time::parse_span)]
     duration: u64,
     #[command(flatten)]

@@ -7,12 +7,12 @@ use crate::exchange::requests::Request;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster expel h3                   lock out h3 after it was lost or stolen
-  quorate host decommission h3 --undo        let a new machine use the name h3
+  quorate cluster expel h3             lock out h3 after it was lost or stolen
+  quorate host decommission h3 --undo  let a new machine use the name h3
 
-All members reject the certificates of the host. It loses its vote and its etcd user, and no host \
-collects its exports. Other hosts remove what they collected from it if their rule has \
-`gone: remove`. Run this command on a voter.";
+All members reject the certificates of the host. The host loses its vote and its etcd user, and no \
+host collects its exports. Resources that were collected from that host are removed wherever the \
+collect rule has `gone: remove`. Run this command on a voter.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]

@@ -10,17 +10,19 @@ use crate::cluster::requests::{Answer, Request};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster explain                    show the last decision of the controller
-  quorate cluster explain --json > seen.json save it to a file
-  quorate cluster explain seen.json          decide again with the saved data
+  quorate cluster explain            show the last decision of the controller
+  quorate cluster explain --json > seen.json
+                                     save the decision and its input to a file
+  quorate cluster explain seen.json  recompute the decision from the saved input
 
-You can edit the saved file to see how the decision changes.";
+The controller is the agent on the etcd leader's host. It decides all membership changes. You can \
+edit the saved file to see how the decision changes.";
 
 /// Arguments of `cluster explain`.
 #[derive(clap::Args)]
 #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub(super) struct Args {
-    /// File with the output of `explain --json`; without it, the agent is asked
+    /// File with saved output of `explain --json` [default: ask the running agent]
     file: Option<PathBuf>,
     #[command(flatten)]
     which: Which,
@@ -41,7 +43,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     if args.json { print_json(&explanation) } else { print(&explanation::render(&explanation)) }
 }
 
-/// Reads a saved explanation and decides again.
+/// Reads a saved explanation and recomputes the decision from its input.
 fn read(file: &Path) -> Result<Explanation, CommandError> {
     let text = crate::agent::graph_file::read::read(file).map_err(CommandError::failed)?;
     let explanation: Explanation = serde_json::from_str(&text).map_err(|why| {

@@ -1,5 +1,5 @@
-//! Waits until a change of the cluster is complete. The agent reports each change of its status,
-//! and only then is the cluster checked again.
+//! Waits until a change of the cluster is complete. The command does not poll: it checks the
+//! cluster whenever the agent sends a new status.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -17,12 +17,12 @@ use crate::ident::counted;
 pub(super) enum Waited {
     /// The expected state was reached.
     Reached,
-    /// The agent that was asked has ended.
+    /// The local agent has exited.
     AgentEnded,
 }
 
-/// Waits until `wanted` accepts the report of the agent in this state directory. With `progress`,
-/// it also prints the steps to standard error.
+/// Waits until `wanted` returns true for the cluster report of the agent in `folder`. If `progress`
+/// is set, prints each step of the change to standard error.
 pub(super) fn until(
     folder: &Path,
     timeout: Duration,

@@ -8,8 +8,8 @@ use crate::cluster::time;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster history                    list the latest membership changes, the newest last
-  quorate cluster history --limit 200        list all changes that are stored";
+  quorate cluster history              list the last 20 changes, oldest first
+  quorate cluster history --limit 200  list all stored changes";
 
 /// Arguments of `cluster history`.
 #[derive(clap::Args)]
@@ -52,6 +52,7 @@ fn line(one: &HistoryRecord) -> String {
         change.by,
         one.outcome
     );
-    // Text from other hosts must not control the terminal or add lines.
+    // Replace control characters, so that text from other hosts cannot control the terminal or add
+    // lines.
     line.replace(char::is_control, "\u{fffd}") + "\n"
 }

@@ -34,21 +34,22 @@ rejected; 4 not finished in time.";
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster status                     show all hosts and members, and pending changes
-  quorate cluster size 5                     set the desired number of voters
-  quorate cluster leave h3                   let a host leave the cluster
-  quorate cluster remove h3                  remove a dead host
-  quorate cluster move-leader h2             make another voter the leader
-  quorate cluster away h2 2h                 announce that h2 is down for up to 2 hours
-  quorate cluster roll                       restart all agents, one at a time
-  quorate cluster snapshot save              save the whole store to a file
-  quorate cluster recover --lost-quorum      recover after the quorum was lost for good
-  quorate cluster history                    list the latest changes, and why they were made
-  quorate cluster explain                    show the last decision of the controller, and why
-  quorate cluster token                      create a join token for a new host
-  quorate cluster auth enable                let each host write only its own keys
-  quorate cluster expel h3                   lock out a lost or stolen host
-  quorate cluster authority change           replace the CA of the cluster
+  quorate cluster status            show hosts, members and pending changes
+  quorate cluster size 5            set the desired number of voters
+  quorate cluster leave h3          make h3 leave the cluster
+  quorate cluster remove h3         remove a dead host
+  quorate cluster move-leader h2    make h2 the leader
+  quorate cluster away h2 2h        announce up to 2 hours of downtime for h2
+  quorate cluster roll              restart all agents, one at a time
+  quorate cluster snapshot save     save the whole store to a file
+  quorate cluster recover --lost-quorum
+                                    recover from a permanent loss of quorum
+  quorate cluster history           list membership changes and their reasons
+  quorate cluster explain           explain the last membership decision
+  quorate cluster token             create a join token for a new host
+  quorate cluster auth enable       let each host write only its own keys
+  quorate cluster expel h3          lock out a lost or stolen host
+  quorate cluster authority change  replace the CA of the cluster
 
 These commands ask the agent of this host. If several agents are running, select one with \
 --hostname or --prefix.
@@ -66,17 +67,17 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show all hosts and members, and why a change has to wait
+    /// Show all hosts and members, and what delays pending membership changes
     Status(status::Args),
     /// Show or set the desired number of voters
     Size(change::Size),
-    /// Let a host leave the cluster
+    /// Make a running host leave the cluster
     Leave(change::Leave),
     /// Remove a dead host from the cluster
     Remove(change::Remove),
     /// Make another voter the leader
     MoveLeader(change::MoveLeader),
-    /// Announce planned downtime, so that a host keeps its place
+    /// Announce planned downtime, so that the cluster does not replace a voter
     #[command(visible_alias = "maintenance")]
     Away(change::Away),
     /// Restart all agents one at a time, without interrupting writes
@@ -84,13 +85,13 @@ enum Verb {
     Roll(roll::Args),
     /// Save, list and restore snapshots of the store
     Snapshot(snapshot::Args),
-    /// Recover the cluster after its quorum was lost for good
+    /// Recover the cluster from a permanent loss of quorum
     Recover(recover::Args),
-    /// Let this host forget its cluster, so that it can join another one
+    /// Make this host forget its cluster, so that it can join another one
     Rejoin(rejoin::Args),
     /// List the latest membership changes
     History(history::Args),
-    /// Show the last decision of the controller, and its reasons
+    /// Show the last decision about the cluster's membership, and its reasons
     Explain(explain::Args),
     /// Manage etcd authentication, which lets each host write only its own keys
     Auth(auth::Args),
@@ -154,7 +155,7 @@ impl From<site::CommandError> for CommandError {
 }
 
 /// Sends a request about the cluster to the selected agent. Returns the agent's state directory and
-/// the answer. A standalone agent and a rejected request are errors.
+/// the answer. Fails if the agent is not in a cluster or rejects the request.
 fn ask(which: &Which, request: &Request) -> Result<(PathBuf, Answer), CommandError> {
     let folder = which.folder().map_err(CommandError::failed)?;
     let answer = ask_in(&folder, request)?;

@@ -1,5 +1,5 @@
-//! `quorate cluster recover` restores a cluster through its agent. If the agent is stopped, the
-//! command changes the state directory itself.
+//! `quorate cluster recover` restores a cluster through the local agent. If the agent is stopped,
+//! the command changes the state directory itself.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,20 +16,22 @@ use crate::cluster::shell::state_folder::reset;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster recover --lost-quorum      recover after the quorum was lost for good
+  quorate cluster recover --lost-quorum  recover from a permanent loss of quorum
   quorate cluster recover --lost-quorum --from h1
-                                             use the data of this host, h1, even if another
-                                             host has newer data
+                                         on h1: use its data, even if another
+                                         host has newer data
   quorate cluster recover --addresses-changed
-                                             recover after the addresses of all hosts changed
-  quorate cluster recover --snapshot FILE    create a new cluster from a snapshot
+                                         recover after all hosts changed address
+  quorate cluster recover --snapshot FILE
+                                         create a new cluster from a snapshot
 
 Run this command on one host only, and make sure that the lost hosts do not come back. The command \
-is rejected while this host can reach enough voters for a quorum. The data is first copied to \
-archive/ in the state directory. The other hosts join again by themselves. After a restore from a \
-snapshot, they need `quorate cluster rejoin`. If the agent is running, it restarts.";
+is rejected while this host can reach enough voters for a quorum. Before the recovery, this host's \
+etcd data is copied to archive/ in the state directory. The other hosts join again by themselves. \
+After a restore from a snapshot, however, run `quorate cluster rejoin` on each of them. If the \
+agent is running, it restarts.";
 
-/// How often to check whether the agent is running again. It cannot report this by itself.
+/// How often to poll whether the agent has restarted. No event reports this.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `cluster recover`.
@@ -38,10 +40,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Name of this host, to use its data even if another host has newer data
+    /// Use the data of this host even if another host has newer data; HOST must be this host's name
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
-    /// New peer URLs of this host; a running agent knows its own
+    /// New peer URLs of this host; not needed if the agent is running
     #[arg(
         long,
         visible_alias = "peer-urls",
@@ -68,7 +70,7 @@ struct Wanted {
     snapshot: Option<PathBuf>,
 }
 
-/// The agent, the time limit and the output format.
+/// The options that select the agent, the timeout and the output format.
 #[derive(clap::Args)]
 pub(super) struct Patience {
     /// How long to wait for the agent to restart, in seconds
@@ -135,7 +137,8 @@ fn recover_through_agent(
         }
         wait(deadline, patience.timeout)?;
     };
-    // The agent restarts even after a failure. After a success, also wait for its cluster.
+    // Wait for the agent, which restarts even if the recovery failed. If the recovery succeeded,
+    // also wait for a quorum.
     while !socket::ask(folder, Topic::Status)
         .is_ok_and(|status| !outcome.done || has_quorum(&status))
     {

@@ -10,11 +10,12 @@ Examples:
   quorate cluster rejoin --hostname h2
   quorate run --hostname h2 --seeds http://h1:2379 yaml site.yaml
 
-Use this command if the cluster was restored from a snapshot, or if the host joined a wrong \
+Use this command if the cluster was restored from a snapshot, or if the host joined the wrong \
 cluster. Stop the agent first. Its data is moved to archive/ in the state directory; nothing is \
 deleted. If the agent then starts without --seeds, it creates a new cluster.";
 
-/// The certificates are kept. They are still valid if the cluster was restored from a snapshot.
+/// `rejoin` keeps the certificates, because they are still valid if the cluster was restored from a
+/// snapshot.
 const KEEP: Keep = Keep { identity: true, others: true };
 
 /// Arguments of `cluster rejoin`.

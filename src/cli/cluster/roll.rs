@@ -13,14 +13,14 @@ use crate::cluster::requests::{Answer, Request, roll};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster roll                       restart all agents, for example after an upgrade
-  quorate cluster roll --dry-run             only print the order
+  quorate cluster roll            restart agents, for example after an upgrade
+  quorate cluster roll --dry-run  only print the order of the restarts
 
 Unhealthy hosts restart first, the leader last. Before each restart, all members must be up and in \
-sync for --pause seconds, and the cluster must tolerate one failure. An agent restarts in the same \
-process, with the same arguments.";
+sync for --pause seconds, and the cluster must be able to lose one voter. An agent restarts in the \
+same process, with the same arguments.";
 
-/// How often to check the cluster. Nothing reports that members have caught up or stayed healthy.
+/// How often to poll the cluster. No event reports that members have caught up or stayed healthy.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timing and safety options of a rolling restart.
@@ -30,7 +30,7 @@ pub(super) struct Pace {
     #[arg(long, value_name = "SECONDS", default_value = "5",
         value_parser = clap::value_parser!(u64).range(0..=3600))]
     pause: u64,
-    /// How long to wait for one agent, in seconds
+    /// How long to wait for each agent to restart, in seconds
     #[arg(long, value_name = "SECONDS", default_value = "120",
         value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
@@ -100,7 +100,7 @@ fn restart_each(
     let mut since = Instant::now();
     let mut printed = String::new();
     loop {
-        // This host's own agent is restarted as well and does not answer for a moment.
+        // Keep waiting after an error, because the local agent also restarts.
         let next = match request_report(folder) {
             Err(_) => NextRestart::Wait("the agent of this host has not restarted yet".into()),
             Ok(report) => {

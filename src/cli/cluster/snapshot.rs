@@ -16,15 +16,17 @@ use crate::cluster::time;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster snapshot save              save the whole store to a file
-  quorate cluster snapshot list              check and list the snapshots of this host
-  quorate cluster snapshot restore FILE      create a new cluster from a snapshot
+  quorate cluster snapshot save  save the whole store to a file
+  quorate cluster snapshot list  check and list the snapshots of this host
+  quorate cluster snapshot restore FILE
+                                 create a new cluster from a snapshot
 
-Snapshots are stored in snapshots/ in the state directory. The agent keeps the newest five manual \
-and the newest five automatic ones. It removes automatic ones earlier if the disk is almost full. \
-Each voter except the leader saves a snapshot every six hours, and so does a single voter. The \
-agent also tries to save one before `quorate cluster remove` and before the size shrinks. If that \
-fails, the change continues and the failure is reported.";
+Snapshots are stored in snapshots/ in the state directory. The agent keeps the five newest manual \
+snapshots and the five newest automatic snapshots. It keeps fewer automatic snapshots if the disk \
+is almost full. Each voter saves a snapshot every six hours; the leader does so only if it is the \
+only voter. The agent also tries to save a snapshot before `quorate cluster remove` and before the \
+cluster size is reduced. If this snapshot fails, the agent reports the failure and continues with \
+the change.";
 
 /// Arguments of `cluster snapshot`.
 #[derive(clap::Args)]

@@ -8,19 +8,22 @@ use crate::cluster::requests::{Answer, Request};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster status                     show all hosts and members
-  quorate cluster status --json | jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
-                                             list the hosts that wait, and why
+  quorate cluster status  show all hosts and members
+  quorate cluster status --json |
+      jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
+                          show why hosts keep their current roles
 
 Without a quorum, the command shows the last state that the agent knows.
 
-The JSON form: {\"v\": 1, \"at\": SECONDS, \"host\", \"role\", \"reason\", \"cluster\": {...}}
-  cluster  uuid, desired, voters, up, quorum, tolerance (null without a quorum), leader, decides,
-           pending (the change under way), hosts, note, readable (the store answers)
-  host     host, role, agent (version, started, pid, etcd), member (id, up, leader, since, health,
-           client, peer), why
+JSON output:
+  {\"v\": 1, \"at\": SECONDS, \"host\", \"role\", \"reason\", \"cluster\": {...}}
+  cluster  uuid, desired, voters, up, quorum, tolerance (null without a quorum),
+           leader, decides (the host of the controller), pending (the change in
+           progress), hosts, note, readable (whether the store answers)
+  host     host, role, agent (version, started, pid, etcd), member (id, up,
+           leader, since, health, client, peer), why (reasons for its role)
   health   version, term, index, applied, lag, db_bytes, db_used_bytes
-Later versions can add keys, but remove none.
+Later versions can add keys, but do not remove any.
 
 Exit codes: 0 the cluster has a quorum; 1 it has none, or no agent answers; 2 invalid command \
 line; 3 the agent is not in a cluster.";

@@ -11,16 +11,20 @@ use crate::cluster::time;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster token                      create a token for one host, valid for one hour
-  quorate cluster token --ttl 10m --uses 5   for five hosts, valid for ten minutes
-  quorate run --seeds https://h1:2379 --token-file FILE --client-urls https://h2:2379 \\
-      --server-urls https://h2:2380 yaml site.yaml
-                                             join the cluster with the token
-  quorate cluster token --deployer >token    for a machine that only deploys:
+  quorate cluster token  create a token for one host, valid for one hour
+  quorate cluster token --ttl 10m --uses 5
+                         create a token for five hosts, valid for ten minutes
+  quorate run --seeds https://h1:2379 --token-file FILE \\
+      --client-urls https://h2:2379 --server-urls https://h2:2380 yaml site.yaml
+                         join the cluster with the token
+  quorate cluster token --deployer >token
+                         create a token for a machine that only deploys
   quorate deploy --seeds https://h1:2379 --token-file token site/
+                         deploy from that machine
 
-The joining host only trusts the CA that the token names. It gets its certificate at the join \
-port: the port of the seed plus 2, unless all hosts set --join-port.";
+The token identifies the cluster's CA, and the joining host trusts only this CA. The host requests \
+its certificate on the seed's client port plus 2. To use another port, set --join-port on all \
+hosts.";
 
 /// Arguments of `cluster token`.
 #[derive(clap::Args)]
@@ -28,7 +32,7 @@ port: the port of the seed plus 2, unless all hosts set --join-port.";
 pub(super) struct Args {
     #[command(flatten)]
     which: Which,
-    /// How long the token is valid: 90s, 10m, 1h or 2d
+    /// How long the token is valid, for example 90s, 10m, 1h or 2d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_lifetime)]
     ttl: Duration,
     /// How many hosts can use the token
@@ -38,7 +42,7 @@ pub(super) struct Args {
     /// Name or address that the new hosts share with other hosts, for example behind NAT
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
-    /// Create a token for a machine without an agent that runs `quorate deploy`
+    /// Create a token that lets a machine run `quorate deploy` without an agent
     #[arg(long, conflicts_with = "shared")]
     deployer: bool,
     /// Print one JSON document
@@ -75,7 +79,8 @@ fn parse_shared_address(text: &str) -> Result<String, String> {
     Url::parse("--shared", text, 1).map(|url| url.host).map_err(|why| why.to_string())
 }
 
-/// Parses a number with a unit. The maximum of 30 days is more than any host needs to join.
+/// Parses a token lifetime such as `90s`. The limit is 30 days, which is enough for any host to
+/// join.
 fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let bad = || "expected a number with a unit (s, m, h or d), such as 90s or 1h".to_owned();
     let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).ok_or_else(bad)?;

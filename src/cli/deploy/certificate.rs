@@ -1,4 +1,5 @@
-//! Keeps the certificates of a machine that deploys without an agent, one for each cluster.
+//! Stores the certificates with which a machine deploys without an agent. The machine has one
+//! certificate for each cluster.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -11,15 +12,15 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;
 use crate::state_file::{Survives, write};
 
-/// The directory of the certificates, next to this user's state directories. Its name is not a
-/// valid host name.
+/// The directory of the certificates, next to this user's state directories. The name is not a
+/// valid host name, so it cannot clash with a state directory.
 const FOLDER: &str = ".deployer";
 const AUTHORITY: &str = "authority.crt";
 const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
-/// The URLs of the cluster, one on each line.
+/// The file that lists the client URLs of the cluster, one per line.
 const URLS: &str = "urls";
-/// How many digits of the CA's hash name the directory of a cluster.
+/// A cluster's directory is named after this many leading digits of the hash of its CA.
 const DIGITS: usize = 16;
 
 fn root() -> PathBuf {
@@ -28,7 +29,8 @@ fn root() -> PathBuf {
     chosen.unwrap_or_else(|| around.state_root()).join(FOLDER)
 }
 
-/// Finds the certificate for the cluster with one of these URLs, and its directory.
+/// Finds the saved cluster that has one of the URLs in `seeds`. Returns its directory and the
+/// certificate for it.
 pub(super) fn find(seeds: &[String]) -> Option<(PathBuf, Deployer)> {
     let folders = fs::read_dir(root()).ok()?.flatten().map(|entry| entry.path());
     let of_seed = |folder: &PathBuf| {
@@ -46,8 +48,8 @@ fn plain(url: &str) -> &str {
     url.trim_end_matches('/')
 }
 
-/// Writes a certificate for later calls. The CA's hash names its directory. A certificate from an
-/// earlier CA of the same cluster is removed.
+/// Saves a certificate for later commands, in a directory that is named after the hash of the CA. A
+/// certificate from an earlier CA of the same cluster is removed.
 pub(super) fn save(seeds: &[String], deployer: &Deployer) -> Result<(), CommandError> {
     let digits = digest(deployer.authority.as_bytes());
     let folder = root().join(digits.get(..DIGITS).unwrap_or_default());
@@ -83,7 +85,7 @@ pub(super) fn save_in(
         })
     });
     written.map_err(|why| {
-        CommandError::failed(format!("cannot keep the certificate in {}: {why}", folder.display()))
+        CommandError::failed(format!("cannot save the certificate in {}: {why}", folder.display()))
     })
 }
 

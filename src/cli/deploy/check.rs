@@ -1,4 +1,5 @@
-//! Checks a directory for every host that follows deploys, and computes what it would change.
+//! Checks a directory before a deploy. Compiles its graph for each host that follows deploys, and
+//! computes the changes on that host.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::IsTerminal as _;
@@ -19,10 +20,11 @@ use crate::kind::file::template;
 use crate::spec::Value;
 use crate::store::Store;
 
-/// A placeholder for the directory of the input files. Each host uses its own state directory.
+/// The check pretends that a deploy's input files are in this directory. A real host keeps them in
+/// its state directory.
 const PLACE: &str = "/deployed";
 
-/// The graph file of some hosts.
+/// One parsed graph file of the directory. Several hosts can share it.
 struct Part {
     name: String,
     text: Arc<str>,
@@ -31,7 +33,7 @@ struct Part {
     findings: Vec<Diagnostic>,
 }
 
-/// The graph files of a directory, and the contents of the files that they name.
+/// The graph files of a directory, and the contents of the input files that they refer to.
 struct Parts {
     files: BTreeMap<String, Part>,
     inputs: BTreeMap<String, Vec<u8>>,
@@ -64,7 +66,7 @@ impl Parts {
                     let (program, findings) = read::check_with(&text, &path_of);
                     (text, program, findings)
                 }
-                // The message already names the line.
+                // No span is needed, because the message already contains the line number.
                 Err(why) => (String::new(), None, vec![Diagnostic::error(Span::default(), why)]),
             };
             let (text, program) = (text.into(), program.map(Arc::new));
@@ -190,7 +192,8 @@ fn compare(
         found.add(&host, part, templates.iter());
         match changes {
             Ok(changes) => drop(checked.changes.insert(host, changes)),
-            // A missing input file causes another message at the same place.
+            // Skip places that already have an error. Otherwise, a missing input file would be
+            // reported twice.
             Err(mistakes) => {
                 let known = |one: &&Diagnostic| {
                     part.findings.iter().any(|other| other.is_error() && other.span == one.span)
@@ -203,7 +206,7 @@ fn compare(
     checked
 }
 
-/// Returns a mistake for each template that cannot be filled in for this host.
+/// Returns a mistake for each template that cannot be rendered for this host.
 fn template_mistakes(
     part: &Part,
     host: &HostName,
@@ -220,7 +223,7 @@ fn template_mistakes(
         let Some(Value::Str(path)) = one.fields.get("template") else { return None };
         let why = template::fill(inputs.get(path)?, host, Some(labels)).err()?;
         let name = path.rsplit('/').next().unwrap_or(path);
-        let message = format!("{}: the template {name}: {why}", one.id);
+        let message = format!("{}: cannot render the template {name}: {why}", one.id);
         Some(Diagnostic::error(one.place(Some("template")), message))
     };
     here.filter_map(mistake).collect()
@@ -230,7 +233,7 @@ fn template_mistakes(
 #[derive(Default)]
 struct Mistakes {
     all: Vec<(Mistake, Diagnostic, Arc<str>)>,
-    /// The places in the list, by file, line, column and message.
+    /// The index of each mistake in `all`, by file, line, column and message.
     places: HashMap<(String, usize, usize, String), usize>,
 }
 
@@ -275,7 +278,8 @@ impl Mistakes {
 }
 
 impl Checked {
-    /// Describes a change of a resource: its mark, its name, and the difference.
+    /// Describes a change of a resource: a mark (`+`, `-` or `~`), the resource's name, and the
+    /// difference.
     pub(super) fn describe(&self, change: &ResourceChange) -> [String; 3] {
         let (mark, what) = match &change.what {
             Difference::Added => ("+", String::new()),

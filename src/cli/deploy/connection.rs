@@ -1,5 +1,5 @@
-//! Connects a command to the store of the cluster. On a host, the command uses the agent's
-//! credentials. On other machines, it needs its own certificate.
+//! Connects a command to the store of the cluster. If the machine runs an agent, the command uses
+//! the agent's credentials. Otherwise, the command needs its own certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,23 +21,24 @@ pub(super) struct Connection {
     #[command(flatten)]
     which: Which,
     /// Client URLs of the cluster, for a machine without an agent
-    // This flag may be combined with the selection of an agent, which can come from the
-    // environment.
+    // This flag does not conflict with `--hostname` and `--prefix`, because environment variables
+    // may set them.
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
-    /// File with a token from `quorate cluster token --deployer`, for the first call
+    /// File with a token from `quorate cluster token --deployer`; needed only once, to get a
+    /// certificate
     #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
     token_file: Option<PathBuf>,
-    /// Port where hosts issue certificates; by default, the port of the seed plus 2
+    /// Port on which the cluster issues certificates [default: the seed's port plus 2]
     #[arg(long, value_name = "PORT", requires = "seeds")]
     join_port: Option<u16>,
-    /// Certificate to show to the cluster
+    /// Client certificate for the connection to the cluster
     #[arg(long, value_name = "FILE", requires = "seeds", requires = "key_file")]
     cert_file: Option<PathBuf>,
-    /// Private key of this certificate
+    /// Private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     key_file: Option<PathBuf>,
-    /// CA that the certificates of the cluster come from
+    /// CA certificate for verifying the cluster's certificates
     #[arg(long, value_name = "FILE", requires = "seeds")]
     trusted_ca_file: Option<PathBuf>,
 }
@@ -45,21 +46,22 @@ pub(super) struct Connection {
 /// A connected store.
 pub(super) struct Connected {
     pub(super) store: Arc<dyn Store>,
-    /// The user and the machine, for records.
+    /// `USER@MACHINE`, which is recorded as the author of a deploy or rollback.
     pub(super) by: String,
     /// The state directory of the local agent. `None` with `--seeds`.
     pub(super) state_dir: Option<PathBuf>,
 }
 
 impl Connection {
-    /// The cluster of an agent on this host.
+    /// Selects the cluster of an agent on this host.
     pub(super) fn here(which: Which) -> Self {
         let (seeds, token_file, join_port) = (Vec::new(), None, None);
         let (cert_file, key_file, trusted_ca_file) = (None, None, None);
         Connection { which, seeds, token_file, join_port, cert_file, key_file, trusted_ca_file }
     }
 
-    /// Connects to the store. Requests fail later if no member answers.
+    /// Connects to the store. If no member answers, this call still succeeds, but the first request
+    /// fails.
     pub(super) async fn open(&self) -> Result<Connected, CommandError> {
         let (access, state_dir) = match self.seeds.is_empty() {
             true => {
@@ -119,7 +121,7 @@ impl Connection {
         if !known.is_due() {
             return Ok(known);
         }
-        // An old certificate may still be valid for a while.
+        // If the renewal fails, use the old certificate, which may still be valid.
         match known.renew(seeds, port, &name).await {
             Ok(renewed) => certificate::save_in(&folder, seeds, &renewed).map(|()| renewed),
             Err(why) => {
@@ -137,7 +139,7 @@ fn read(file: &Path) -> Result<String, CommandError> {
         .map_err(|why| CommandError::failed(format!("cannot read {}: {why}", file.display())))
 }
 
-/// The name of this user on this machine, with the characters that host names may have.
+/// Returns `USER-HOST`, with `-` in place of each character that is invalid in a host name.
 fn name(host: &str) -> String {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
     let name: String = format!("{}-{host}", user()).chars().map(allowed).take(200).collect();
@@ -156,14 +158,14 @@ fn ask(folder: &Path) -> Result<StoreAccess, CommandError> {
         Ok(Answer::Refused(why) | Answer::Failed(why)) => Err(CommandError::failed(why)),
         Ok(_) => Err(CommandError::unexpected()),
         Err(why) => Err(CommandError::failed(format!(
-            "the agent in {} cannot say how to reach the store: {why}; it may run another version \
-             of quorate",
+            "cannot get the store's address from the agent in {}: {why}; the agent may run another \
+             version of quorate",
             folder.display()
         ))),
     }
 }
 
-/// The name of the person who runs this command, also behind `sudo`.
+/// The name of the person who runs this command. Under `sudo`, this is the original user.
 fn user() -> String {
     let named =
         ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());

@@ -1,5 +1,5 @@
-//! `quorate deploy` sends a directory to all hosts that follow deploys, and shows, previews and
-//! rolls back deploys.
+//! `quorate deploy` sends a directory to all hosts that follow deploys. Its subcommands show,
+//! preview and roll back deploys.
 
 mod certificate;
 mod check;
@@ -31,9 +31,10 @@ use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::ident::{HostName, counted, shown};
 use crate::matching::Globs;
 
-/// The deploy is stored, but a host failed, rejected it, went offline, or was not ready in time.
+/// The exit code if the deploy is stored, but a host failed, rejected the deploy, went offline, or
+/// was not ready in time.
 const EXIT_HOSTS: u8 = 6;
-/// Interrupted by a signal.
+/// The exit code after Ctrl-C.
 const EXIT_INTERRUPTED: u8 = 130;
 
 /// The end of the message about a directory with mistakes.
@@ -42,20 +43,22 @@ const NOTHING_DEPLOYED: &str = "; nothing was deployed";
 const EXAMPLES: &str = "\
 Examples:
   quorate deploy plan site/               show what would change on each host
-  quorate deploy site/                    deploy to all hosts that run `empty`
+  quorate deploy site/                    update all hosts that follow deploys
   quorate deploy --on h1 site/            deploy to h1 only
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
   quorate deploy status                   show which host runs which deploy
   quorate deploy rollback                 undo the newest deploy
   quorate deploy ./status                 deploy a directory named `status`
 
-A host reads HOST.yaml in the directory, or else site.yaml. Relative paths in `source`, \
-`template`, `fragments`, `input` and `inputs` name files of the directory. If you may deploy, you \
-are root on every host that runs `empty`.";
+A host follows deploys if its agent was started with `quorate run empty`. It applies HOST.yaml \
+from the directory, or site.yaml if there is no such file. Relative paths in `source`, `template`, \
+`fragments`, `input` and `inputs` refer to files in the directory. The right to deploy amounts to \
+root access on every host that follows deploys.";
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 bad usage; 6 deployed, \
-but a host failed, rejected the deploy, went offline, or was not ready in time; 130 interrupted.";
+Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 invalid command line; 6 \
+deployed, but a host failed, rejected the deploy, went offline, or was not ready in time; 130 \
+interrupted.";
 
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
@@ -81,26 +84,27 @@ pub(super) struct Args {
 /// The options of a new deploy.
 #[derive(clap::Args)]
 struct Submit {
-    /// Only deploy to these hosts: names and patterns such as web*
+    /// Only deploy to these hosts, given as names or as patterns such as web*
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     on: Vec<String>,
-    /// Deploy to more hosts in each step, and roll back if a host fails: 1,10%,all
+    /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
-    /// Each step says how many of the online hosts run the deploy afterwards. The command selects
-    /// hosts in the order of their names. Ctrl-C pauses the deploy, and the same command continues.
+    /// Each value is the total number or percentage of online hosts that run the deploy after that
+    /// step. The command selects hosts in the order of their names. Ctrl-C pauses the deploy. To
+    /// continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// Seconds until a host returns to its previous deploy if the new one cuts it off from the
-    /// cluster; 0: never [default: 120]
+    /// If this deploy cuts a host off from the cluster, the host returns to its previous deploy
+    /// after SECONDS; 0 means never [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
-    /// Describe the deploy for `quorate deploy list`
+    /// Description of the deploy, shown by `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Deploy a directory again after a rollback, or after a host rejected it
+    /// Deploy the directory even if the same content was rolled back, or rejected by a host
     #[arg(long)]
     again: bool,
-    /// Only deploy if the newest deploy has this number; 0: if there is none
+    /// Only deploy if the newest deploy has this number; 0 means that no deploy may exist yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }
@@ -130,7 +134,7 @@ impl Output {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show what a directory would change on each host
+    /// Show what deploying a directory would change on each host
     #[command(after_help = format!(
         "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --on h1 site/\n\n\
          {EXIT_CODES}"
@@ -138,7 +142,7 @@ enum Verb {
     Plan {
         /// The directory to compare with the newest deploy
         directory: PathBuf,
-        /// Only for these hosts: names and patterns such as web*
+        /// Plan a deploy to these hosts only, given as names or as patterns such as web*
         #[arg(long, value_name = "HOST", value_delimiter = ',')]
         on: Vec<String>,
         /// Print one JSON document
@@ -195,7 +199,8 @@ enum Verb {
     },
 }
 
-/// Runs the command. Ctrl-C ends it at once. The lock is released then, but a stored deploy stays.
+/// Runs the command. Ctrl-C ends it at once. The interrupted command releases the deploy lock, but
+/// does not undo a deploy that is already stored.
 pub(super) fn run(args: Args) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -226,7 +231,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     code
 }
 
-/// The numbers of all deploys, for completion. None if the store does not answer.
+/// The numbers of all deploys, for shell completion. The set is empty if the store does not answer.
 pub(super) fn numbers(which: Which) -> BTreeSet<String> {
     let read = async {
         let store = Connection::here(which).open().await.ok()?.store;
@@ -289,7 +294,7 @@ fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandEr
         let names: Vec<&str> = follows.map(|(name, _)| name.as_str()).collect();
         if !names.iter().any(|name| pattern.matches(name)) {
             return Err(failed(format!(
-                "--on {}: no host of this name follows deploys; choose from {}",
+                "--on {}: no matching host follows deploys; choose from {}",
                 shown(one),
                 names.join(", ")
             )));
@@ -298,7 +303,8 @@ fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandEr
     Ok(Some(on.to_vec()))
 }
 
-/// Returns the number and the record of a new deploy, and the list of deploys that includes it.
+/// Prepares a new deploy. Returns its number, its record, and the list of all deploys with the new
+/// deploy added.
 fn with_new(
     known: &Known,
     directory: &Directory,
@@ -327,8 +333,8 @@ fn some_host_follows(known: &Known, connected: &Connected) -> Result<(), Command
     let start = connected.state_dir.as_deref().and_then(show::start_line);
     let start = start.unwrap_or_else(|| "quorate run … empty".to_owned());
     Err(failed(format!(
-        "all hosts run a graph file of their own, so none would apply a deploy; to follow deploys, \
-         start the agent of a host with `empty`: {start}"
+        "all hosts run a graph file of their own, so none would apply a deploy; to make a host \
+         follow deploys, restart its agent like this: {start}"
     )))
 }
 

@@ -46,8 +46,8 @@ pub(super) async fn roll_back(
     Ok((newest, wait(&connected.store, (&known, after), &hosts, output.limit()).await))
 }
 
-/// Marks deploys as rolled back. Returns the cluster before the rollback, the deploys after it, and
-/// the changes on the hosts.
+/// Marks deploys as rolled back. Returns the state of the cluster before the rollback, the deploys
+/// after it, and the changes on the hosts.
 async fn mark(
     writer: &Writer,
     (before, ids): (&Deploys, &[u64]),

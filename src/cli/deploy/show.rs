@@ -18,7 +18,7 @@ use crate::ident::{HostName, shown};
 
 /// The width of the first column.
 const COLUMN: usize = 8;
-/// Progress is shown for more than this number of bytes.
+/// Upload progress is shown only for deploys that are larger than this many bytes.
 const LARGE: usize = 2 << 20;
 
 pub(super) fn document(document: &Json) -> String {
@@ -33,7 +33,7 @@ pub(super) fn names(hosts: &[HostName]) -> String {
     hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Shows how much of a large directory is stored.
+/// Shows how much of a large directory has been uploaded.
 pub(super) fn progress(bytes: usize, all: usize) {
     if all > LARGE && std::io::stderr().is_terminal() {
         let mib = |bytes: usize| bytes.div_ceil(1 << 20);
@@ -172,7 +172,7 @@ pub(super) fn plan(
     }
     let mut text = match newest {
         Some(id) => format!("compared with deploy {id}:\n"),
-        None => "compared with no deploy:\n".to_owned(),
+        None => "changes of the first deploy:\n".to_owned(),
     };
     text.push_str(&match groups.is_empty() {
         true => "nothing would change\n".to_owned(),
@@ -187,7 +187,7 @@ pub(super) fn plan(
         let newest = newest.unwrap_or_default();
         let on = on.map(|on| format!(" --on {}", on.join(","))).unwrap_or_default();
         let next = format!("quorate deploy --after {newest}{on} {}", path.display());
-        text.push_str(&format!("to deploy this if no other deploy comes first: {next}\n"));
+        text.push_str(&format!("to apply this plan, unless someone else deploys first: {next}\n"));
     }
     text
 }

@@ -34,7 +34,7 @@ impl Known {
     pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
-        // The deploys come last, so that they include every deploy that a host has reported.
+        // Read the deploys last, so that the list includes every deploy that a host has reported.
         let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
@@ -49,7 +49,8 @@ impl Known {
         Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports })
     }
 
-    /// The conditions that hold as long as no other command has stored or changed a deploy.
+    /// Transaction conditions that are true as long as no other command has stored or changed a
+    /// deploy.
     pub(super) fn unchanged(&self) -> Vec<Compare> {
         let next = BTreeSet::from([self.deploys.next_id([]), self.deploys.next_id(self.running())]);
         let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
@@ -57,7 +58,7 @@ impl Known {
         missing.chain(same).collect()
     }
 
-    /// The deploys that hosts run.
+    /// The numbers of the deploys that at least one host runs.
     pub(super) fn running(&self) -> BTreeSet<u64> {
         self.hosts.values().filter_map(KnownHost::runs).collect()
     }
@@ -78,7 +79,8 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The check treats each predicted export as authenticated, because its host will write it.
+    // If etcd authentication is on, treat all exports as authenticated. After the deploy, each host
+    // writes its own exports.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }
@@ -98,8 +100,8 @@ fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, Kno
     hosts
 }
 
-/// Updates a host from its convergence record or from the claim of its name. `value` is `None` if
-/// the key was deleted.
+/// Updates `hosts` from one store key: a convergence record, or the key that shows that a host is
+/// online. `value` is `None` if the key was deleted.
 pub(super) fn update_host(
     hosts: &mut BTreeMap<HostName, KnownHost>,
     key: &str,
@@ -122,13 +124,13 @@ pub(super) async fn read_directory(
     let failed = |why: &dyn std::fmt::Display| CommandError::failed(format!("deploy {id}: {why}"));
     let record = deploys
         .get(id)
-        .ok_or_else(|| failed(&"it does not exist; `quorate deploy list` shows all"))?;
+        .ok_or_else(|| failed(&"it does not exist; `quorate deploy list` shows all deploys"))?;
     let deploy = RunningDeploy { id, sha256: record.sha256.clone() };
     let directory = fetch(store, &deploy, record).await.map_err(silent)?;
     directory.map_err(|why| failed(&why))
 }
 
-/// The error of a store that does not answer or rejects a request.
+/// Converts a store error to a command error, and adds the next step for the user.
 pub(super) fn silent(error: StoreError) -> CommandError {
     let next = match &error {
         StoreError::Refused(why) if why.contains("permission denied") => {

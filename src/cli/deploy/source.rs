@@ -9,14 +9,14 @@ use crate::cli::site::CommandError;
 use crate::deploy::{Checkout, Directory, SourceFile, check_limits};
 use crate::ident::shown;
 
-/// The directory of git, which is not deployed.
+/// Git's metadata directory, which is not deployed.
 const GIT: &str = ".git";
-/// The name of a single file in the deploy.
+/// If the user deploys a single graph file instead of a directory, the file gets this name.
 const SITE_FILE: &str = "site.yaml";
 
 /// A file on this machine.
 struct Found {
-    /// Its path in the directory.
+    /// The path, relative to the deployed directory.
     path: String,
     size: u64,
     executable: bool,
@@ -93,7 +93,7 @@ pub(super) fn write(files: &Directory, path: &Path) -> Result<(), CommandError> 
     let is_free = fs::read_dir(path).map_or(!path.exists(), |mut found| found.next().is_none());
     if !is_free {
         let shown = path.display();
-        let why = format!("{shown} exists and is not empty; name a new directory");
+        let why = format!("{shown} exists and is not empty; choose a new directory");
         return Err(CommandError::failed(why));
     }
     for below in files.paths() {
@@ -110,11 +110,12 @@ pub(super) fn write(files: &Directory, path: &Path) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// The state of the git checkout that contains the directory, if there is one. Git need not be
-/// installed.
+/// The state of the git checkout that contains the directory, if there is one. Returns `None` if
+/// git is not installed.
 pub(super) fn checkout(path: &Path) -> Option<Checkout> {
     let folder = if path.is_dir() { path } else { path.parent()? };
-    // Starting git costs as much time as storing a small deploy, so look for a checkout first.
+    // Starting git costs as much time as storing a small deploy, so first check that a `.git`
+    // exists.
     let has_git = |folder: &Path| folder.join(GIT).exists();
     if std::env::var_os("GIT_DIR").is_none() && !path.canonicalize().ok()?.ancestors().any(has_git)
     {

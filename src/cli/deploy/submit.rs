@@ -52,7 +52,7 @@ pub(super) async fn run(
         return Ok(new.apply(known).await?.answer(output));
     }
     let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
-    // A host without a graph file would pass every step.
+    // Leave out hosts without a graph file: they cannot fail, so they would not test the deploy.
     let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
     let online: Vec<HostName> = hosts.filter(is_reporting).collect();
     let begun = known.deploys.newest().map(|(_, record)| record);
@@ -87,13 +87,14 @@ struct NewDeploy<'a> {
 /// A stored deploy and the states of its hosts.
 struct Applied {
     id: u64,
-    /// Whether this command wrote its record.
+    /// Whether this command wrote the deploy's record.
     is_new: bool,
     states: BTreeMap<HostName, HostState>,
 }
 
 impl Applied {
-    /// Also reports a failure if somebody has rolled the deploy back in the meantime.
+    /// The exit code for the states of the hosts. It also indicates a failure if somebody has
+    /// rolled the deploy back in the meantime.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
@@ -120,7 +121,8 @@ impl NewDeploy<'_> {
         let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
         let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
         Ok(match submission.map_err(failed)? {
-            // A host tries a rejected directory again only if it gets a new number.
+            // Store a new deploy, because a host never retries a deploy number that it has
+            // rejected.
             Submission::Nothing(id) | Submission::Extend(id, _)
                 if self.submit.again && is_rejected(id) =>
             {
@@ -190,7 +192,8 @@ impl NewDeploy<'_> {
         Ok((id, upload))
     }
 
-    /// Returns the number of the deploy, and the write that it needs, if any.
+    /// Returns the number of the deploy, and the data to upload. There is no upload if the store
+    /// already has this deploy.
     fn upload(&self, known: &Known) -> Result<(u64, Option<Upload<'_>>), CommandError> {
         let (id, mut record, data) = match self.submission(known)? {
             Submission::Nothing(id) => return Ok((id, None)),
@@ -221,7 +224,8 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // A selected host may have gone offline before its stage, and then it tests nothing.
+            // The stage also fails if a selected host went offline earlier, because that host has
+            // not tested the deploy.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });
@@ -235,8 +239,8 @@ impl NewDeploy<'_> {
         Ok(last.map(|applied| applied.answer(self.output)).unwrap_or_default())
     }
 
-    /// Checks the directory again before it is stored, because the hosts outside this stage still
-    /// have their old exports.
+    /// Deploys one stage. Checks the directory again first, because the hosts outside this stage
+    /// still publish their old exports.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;

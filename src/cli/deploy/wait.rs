@@ -17,7 +17,7 @@ use crate::ident::HostName;
 use crate::store::follow::{FollowEvent, follow};
 use crate::store::{Change, Store};
 
-/// The time between two lines that name the awaited hosts.
+/// The interval between progress lines, which list the hosts that have not finished.
 const PROGRESS: Duration = Duration::from_secs(1);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -26,8 +26,8 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 
 /// Waits until these hosts are ready, or until the time has passed. Returns their last states.
 ///
-/// `before` is the cluster before the command's change, and `deploys` includes the change. A store
-/// that does not answer is not an error, because the change is already stored.
+/// `before` is the state of the cluster before the command's change, and `deploys` includes the
+/// change. A store that does not answer is not an error, because the change is already stored.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
@@ -48,7 +48,8 @@ pub(super) async fn wait(
         let pending: Vec<&str> = pending.map(|(host, _)| host.as_str()).collect();
         let Some(left) = limit.checked_sub(start.elapsed()) else { return states };
         if pending.is_empty() {
-            // A host's report can arrive before the record of the newer deploy that it names.
+            // Read the deploys again: a host may have reported a newer deploy whose record has not
+            // arrived here yet.
             if states.values().any(|state| matches!(state, HostState::Kept(_)))
                 && let Ok(Ok(newer)) = timeout(left, read_deploys(&**store)).await
                 && newer != deploys

@@ -1,7 +1,8 @@
 //! Writes deploys to the store, one command at a time.
 //!
-//! A small deploy is one transaction and needs no lock. For several transactions, a command takes
-//! the lock, which is a key with a lease. Each transaction checks that the command still holds it.
+//! A small deploy is one transaction and needs no lock. A command that needs several transactions
+//! takes the deploy lock, which is a key with a lease. Each transaction checks that the command
+//! still holds the lock.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,18 +17,19 @@ use crate::deploy::{self, DeployRecord, PIECE_BYTES};
 use crate::ident::shown;
 use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, StoreError, Txn};
 
-/// How long the lock survives a command that was killed.
+/// If a command is killed, its lock expires after this time.
 const LEASE: Duration = Duration::from_secs(30);
 /// How long the store may take to release the lock.
 const RELEASE: Duration = Duration::from_secs(2);
 /// How often the lease is renewed.
 const RENEWAL: Duration = Duration::from_secs(10);
-/// How many pieces are written together. A transaction of etcd holds at most 1.5 MiB.
+/// How many pieces of a deploy's data are written in one transaction. An etcd transaction holds at
+/// most 1.5 MiB.
 const PIECES: usize = 2;
-/// The most conditions or deletions in one transaction. etcd allows 128.
+/// The maximum number of conditions or deletions in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;
 
-/// The value of the lock.
+/// The value of the lock key, which identifies the command that holds the lock.
 #[derive(Serialize, Deserialize)]
 struct Holder {
     by: String,
@@ -48,7 +50,7 @@ pub(super) async fn release() {
     }
 }
 
-/// The right to write deploys.
+/// Holds the deploy lock, and writes deploys under it.
 pub(super) struct Writer {
     store: Arc<dyn Store>,
     /// The revision at which this command got the lock.
@@ -57,7 +59,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Waits until no other command writes.
+    /// Takes the deploy lock. Waits if another command holds it.
     pub(super) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
         let mut is_reported = false;
         loop {
@@ -76,8 +78,8 @@ impl Writer {
         }
     }
 
-    /// Takes the lock if it is free. The inner error has the lock of the other command, unless that
-    /// command has just released it.
+    /// Takes the lock if it is free. Otherwise, the inner `Err` is a snapshot of the lock key. The
+    /// snapshot is empty if the other command has just released the lock.
     async fn try_lock(
         store: &Arc<dyn Store>,
         by: &str,
@@ -90,7 +92,8 @@ impl Writer {
         let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
         let txn = Txn { when: vec![Compare::Missing(key.clone())], then: vec![put] };
         store.txn(txn).await.map_err(silent)?;
-        // An earlier attempt may have succeeded although its answer was lost.
+        // Read the result back: an earlier attempt of the transaction may have succeeded although
+        // its response was lost.
         let mut found = store.range(&key).await.map_err(silent)?;
         found.entries.retain(|entry| entry.key == key);
         let Some(entry) = found.entries.first().filter(|entry| entry.value == value) else {
@@ -101,7 +104,7 @@ impl Writer {
         Ok(Ok(Writer { store: store.clone(), revision: entry.revision, renewal }))
     }
 
-    /// Lets other commands write.
+    /// Releases the deploy lock.
     pub(super) async fn unlock(self) {
         self.renewal.abort();
         release().await;
@@ -113,13 +116,14 @@ impl Writer {
         match self.store.txn(Txn { when, then }).await.map_err(silent)?.applied {
             true => Ok(()),
             false => Err(CommandError::failed(
-                "this command was interrupted for too long, and another one may be deploying; run \
-                 it again",
+                "the deploy lock expired because this command stalled, and someone else may be \
+                 deploying now; run the command again",
             )),
         }
     }
 
-    /// Writes the data of a deploy, and then its record. `progress` gets the written bytes.
+    /// Writes the data of a deploy, and then its record. `progress` is called with the number of
+    /// bytes written so far.
     pub(super) async fn store(
         &self,
         upload: &Upload<'_>,
@@ -185,12 +189,13 @@ impl Upload<'_> {
         if committed.applied || !committed.repeated {
             return Ok(committed.applied);
         }
-        // An earlier attempt may have succeeded although its answer was lost.
+        // Read the result back: an earlier attempt of the transaction may have succeeded although
+        // its response was lost.
         let deploys = read_deploys(store).await.map_err(|error| self.uncertain(error))?;
         Ok(deploys.get(self.id) == Some(&self.record))
     }
 
-    /// Adds to an error that the write may have succeeded.
+    /// Extends an error message with a note that the deploy may have been stored anyway.
     fn uncertain(&self, error: CommandError) -> CommandError {
         let (why, id) = (&error.sentence, self.id);
         let sentence = format!("{why}; deploy {id} may be stored, see `quorate deploy status`");
@@ -226,7 +231,8 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
     let old = deploys.removable(&hosts, &known.running());
     let unused = data.into_iter().filter(|entry| {
         let Some((id, piece)) = deploy::data_of(&entry.key) else { return true };
-        // An interrupted upload may have had the same number and more data.
+        // Extra pieces can be left over from a larger, interrupted upload with the same deploy
+        // number.
         let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
         !deploys.is_known(id) || old.contains(&id) || is_extra
     });

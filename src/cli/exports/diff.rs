@@ -23,7 +23,8 @@ use crate::matching::ThisHost;
 /// A difference between the file and the published exports.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
-    /// `+` new, `~` changed, `-` withdrawn, `!` rejected, `?` unknown because it is sealed.
+    /// `+` new, `~` changed, `-` withdrawn, `!` rejected, `?` unknown because the export has
+    /// encrypted fields.
     mark: char,
     kind: String,
     name: String,
@@ -99,7 +100,7 @@ fn differences(wanted: &[WantedExport], own: &Listing) -> Vec<Difference> {
         if !what.is_empty() {
             say('~', at, what.join(", "));
         } else if !seal.is_empty() {
-            // Only the agent has the key to compare sealed fields.
+            // Sealed fields are not compared, because only the agent has the key for them.
             let fields: Vec<&str> = seal.iter().map(String::as_str).collect();
             let (fields, words) = (fields.join(", "), sealed_to(row.to.len()));
             say('?', at, format!("{fields} {words}, not compared"));
@@ -121,7 +122,7 @@ fn render(found: &[Difference], there: usize) -> String {
     };
     let mut text: String = found.iter().map(line).collect();
     text.push_str(&match found.iter().filter(|one| one.mark != '?').count() {
-        0 => format!("{} as in the file\n", counted(there, "export")),
+        0 => format!("no differences in {}\n", counted(there, "export")),
         n => format!("{}\n", counted(n, "difference")),
     });
     text
@@ -161,7 +162,7 @@ mod tests {
         );
         assert_eq!(
             render(&differences(&wanted[..1], &Listing { rows: vec![row("a", "x")], ..own }), 1),
-            "1 export as in the file\n"
+            "no differences in 1 export\n"
         );
     }
 }

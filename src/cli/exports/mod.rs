@@ -1,5 +1,4 @@
-//! `quorate exports` shows and removes exports, and manages the policy that decides which hosts may
-//! export what.
+//! `quorate exports` shows and removes exports, and manages the export policy.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,13 +19,14 @@ mod policy;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate exports list                    list all exports, also of hosts that are gone
-  quorate exports list --json             print the current exports with their fields, for \
-`quorate collect explain --exports FILE`
-  quorate exports get 'file[vhost]'       show all details of an export
-  quorate exports diff site.yaml          compare a graph file with the exports of this host
-  quorate exports purge --gone            remove the exports of hosts that are gone
-  quorate exports policy set policy.yaml  control who may export what";
+  quorate exports list               list all exports, including expired ones
+  quorate exports list --json        print the current exports as input for
+                                     `quorate collect explain --exports FILE`
+  quorate exports get 'file[vhost]'  show all details of an export
+  quorate exports diff site.yaml     compare a file with this host's exports
+  quorate exports purge --gone       remove the expired exports of offline hosts
+  quorate exports policy set policy.yaml
+                                     restrict the exports of each host";
 
 /// Arguments of `exports`.
 #[derive(clap::Args)]
@@ -86,15 +86,15 @@ enum Verb {
         #[command(flatten)]
         which: Which,
     },
-    /// Remove the exports of hosts that are gone
+    /// Remove the exports of offline hosts from the store
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  \
          quorate exports purge --from web9\n\n\
-         Other hosts keep what they collected from these exports, unless their rule has \
-         `gone: remove` or the directory has `purge`.\n\n{EXIT_CODES}"
+         Other hosts keep the resources that they collected from these exports, unless their \
+         collect rule has `gone: remove` or the directory has `purge`.\n\n{EXIT_CODES}"
     ))]
     Purge {
-        /// Remove the exports of all hosts that are gone
+        /// Remove the expired exports of offline hosts, and all exports of decommissioned hosts
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
         /// Remove all exports of HOST, even permanent ones
@@ -109,7 +109,7 @@ enum Verb {
         #[command(flatten)]
         which: Which,
     },
-    /// Show or change the policy for who may export what
+    /// Show or change the policy that restricts the exports of each host
     Policy(policy::Args),
 }
 
@@ -121,7 +121,7 @@ pub(super) const NO_EXPORTS: &str =
 pub(super) fn run(args: &Args) -> ExitCode {
     finish(match &args.verb {
         Verb::List { from: None, channel: None, kind: None, json: true, which } => {
-            // This form can be passed to `quorate collect explain --exports`.
+            // This output can be passed to `quorate collect explain --exports`.
             which.answer(Topic::Exports).map(|answer| answer + "\n").map_err(CommandError::failed)
         }
         Verb::List { from, channel, kind, json, which } => {
@@ -215,7 +215,8 @@ fn state(row: &Row) -> String {
     format!("{}{why}{sealed}", row.state)
 }
 
-/// Formats the time since the last change. It depends on the clocks of both hosts.
+/// Formats the time since the last change. The result is only accurate if the clocks of this host
+/// and the exporting host agree.
 fn age(row: &Row, now_ms: u64) -> String {
     let at = row.at.map(|at| at.saturating_mul(1_000));
     at.map_or_else(|| "-".to_owned(), |at| span(now_ms.saturating_sub(at)))

@@ -22,20 +22,21 @@ use crate::yaml;
 const EXAMPLES: &str = "\
 Examples:
   quorate exports policy set policy.yaml
-  quorate exports policy check policy.yaml   show which current exports it would deny
+  quorate exports policy check policy.yaml  list exports that the file denies
   quorate exports policy show > policy.yaml
   quorate exports policy clear
 
-A policy:
+Example of a policy file:
   rules:
   - deny: {kinds: [file], names: [\"secret-*\"]}
   - allow: {hosts: [\"web*\"], kinds: [file, kv], channels: [default]}
   - allow: {hosts: {labels: {role: deploy}}, kinds: [exec]}
   - deny: {}
 
-The first rule that matches an export decides. A condition that a rule leaves out always matches. \
-If no rule matches, the export is allowed unless its kind is powerful, such as `exec`. This also \
-applies without a policy. Exporting and collecting hosts apply a new policy immediately.";
+The first rule that matches an export decides. An omitted condition matches every export. If no \
+rule matches or there is no policy, the export is allowed, except for powerful kinds. These are \
+kinds that run programs or change the system, such as `exec`. Exporting and collecting hosts apply \
+a new policy immediately.";
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]
@@ -50,7 +51,7 @@ enum Verb {
     /// Print the policy as YAML
     #[command(after_help = format!("Examples:\n  quorate exports policy show\n\n{EXIT_CODES}"))]
     Show(Ask),
-    /// Show which current exports a policy would deny, without setting it
+    /// Show which current exports a policy would deny, but do not set the policy
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Check(WithFile),
     /// Set the policy
