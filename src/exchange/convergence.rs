@@ -1,8 +1,8 @@
-//! Decides whether the whole cluster has converged: all present hosts have converged with the same
+//! Decides whether the whole cluster has converged: all online hosts have converged with the same
 //! exports.
 //!
-//! A host that has not received the newest exports may have converged and still have work ahead. So
-//! each host reports a digest of the exports that it has received.
+//! A host can report convergence before the newest exports have reached it. To detect this, each
+//! host also reports a digest of the exports that it has received.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ const VERSION: u64 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConvergenceRecord {
     v: u64,
-    /// The number of graphs that the host has run since its start; for listings.
+    /// The number of graphs that the host has run since its start. It is only displayed.
     pub generation: u64,
     /// The digest of the exports that the host has received.
     pub exports: String,
     /// Whether nothing is pending or running on the host.
     pub converged: bool,
-    /// The deploy that the host runs. Absent for agents that do not know deploys.
+    /// The deploy that the host runs. Absent for agents that are too old to support deploys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deploy: Option<DeployStatus>,
 }
@@ -32,9 +32,9 @@ pub struct ConvergenceRecord {
 /// The deploy status that a host reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployStatus {
-    /// Whether it follows deploys. Otherwise, it runs a graph file of its own.
+    /// Whether the host follows deploys. Otherwise, it runs a graph file of its own.
     pub follows: bool,
-    /// The deploy that it runs.
+    /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     /// The newest deploy whose rollback the host has processed.
@@ -43,8 +43,8 @@ pub struct DeployStatus {
     /// The newest deploy, if the host cannot use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<RejectedDeploy>,
-    /// Resources that failed, without their messages, which could contain secrets. There are at
-    /// most [`FAILED_MAX`].
+    /// The names of up to [`FAILED_MAX`] failed resources. Error messages are omitted, because they
+    /// could contain secrets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<String>,
     /// How many resources failed or are blocked.
@@ -55,15 +55,15 @@ pub struct DeployStatus {
 /// A deploy that a host cannot use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectedDeploy {
-    /// Its number.
+    /// The number of the deploy.
     pub id: u64,
     /// The first mistake, with its place in the graph file.
     pub why: String,
 }
 
-/// How many failed resources a host names.
+/// The maximum number of failed resources that a host lists in its record.
 pub const FAILED_MAX: usize = 10;
-/// The longest reason in a record, in characters.
+/// The maximum length of the reason for a rejected deploy, in characters.
 pub(crate) const WHY_MAX: usize = 300;
 
 fn is_zero(count: &usize) -> bool {
@@ -71,7 +71,7 @@ fn is_zero(count: &usize) -> bool {
 }
 
 impl RejectedDeploy {
-    /// Shortens the reason if it is very long.
+    /// Creates a rejection, and truncates `why` if it is very long.
     pub fn new(id: u64, why: &str) -> Self {
         RejectedDeploy { id, why: why.chars().take(WHY_MAX).collect() }
     }
@@ -108,14 +108,14 @@ impl ConvergenceRecord {
 }
 
 /// The contribution of one host to the checksum over all hosts. `revision` is the revision of its
-/// publisher record. The flags say whether its set is live and whether the set was received
-/// completely.
+/// publisher record. `flags` says whether the host's exports are live, and whether they were
+/// received completely.
 pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }
 
-/// The digest of the sets of all hosts, from their sum. It is equal on all hosts that have received
-/// the same data, regardless of the kinds that they follow.
+/// Converts the checksum over the exports of all hosts to a digest. Hosts that have received the
+/// same data get the same digest, even if they watch different kinds.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
     // Shorten the digest, because every host writes it to the store. Half of it is enough to rule
@@ -139,7 +139,7 @@ pub fn missing(
     said: &BTreeMap<HostName, ConvergenceRecord>,
     exports: &str,
 ) -> Vec<Missing> {
-    // Scripts compare these texts.
+    // Do not reword these texts: scripts compare them.
     let why = |host: &HostName| match said.get(host) {
         None => Some("has not said anything yet"),
         Some(said) if !said.converged => Some("is at work"),

@@ -18,16 +18,16 @@ pub const DEFAULT_CHANNEL: &str = "default";
 pub struct Address {
     /// The channel that the export is published in.
     pub channel: String,
-    /// The kind. This agent may not know it.
+    /// The resource kind, which can be unknown to this agent.
     pub kind: String,
-    /// The host that exports it.
+    /// The exporting host.
     pub from: HostName,
-    /// The name that it is published under.
+    /// The name under which the export is published.
     pub name: String,
 }
 
 impl Address {
-    /// The topic under which hosts follow this export.
+    /// The topic (channel and kind) that hosts watch to receive this export.
     pub fn slot(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
     }
@@ -38,7 +38,7 @@ impl Address {
     }
 }
 
-/// A channel and a kind. This is the smallest unit that a host can follow.
+/// A channel and a kind. This is the smallest group of exports that a host can watch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExportTopic {
     /// The channel.
@@ -94,26 +94,26 @@ impl Content {
 /// One live export of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// Its address in the store.
+    /// The export's address in the store.
     pub address: Address,
-    /// Its content.
+    /// The export's fields, or the reason why they cannot be read.
     pub content: Content,
-    /// The revision of its last change.
+    /// The store revision of the last change.
     pub revision: i64,
-    /// Its labels.
+    /// The export's labels.
     pub labels: BTreeMap<String, String>,
-    /// The hosts that may collect it.
+    /// The hosts that may collect the export.
     pub to: HostSelector,
 }
 
 /// The properties of one host in the site.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct HostInfo {
-    /// The labels that an operator gave it.
+    /// The labels that an operator has set on the host.
     pub labels: BTreeMap<String, String>,
     /// Whether the host has proved its identity to the store.
     pub authenticated: bool,
-    /// Whether an operator has withdrawn its exports for good.
+    /// Whether an operator has taken the host out of service, so that its exports are ignored.
     pub decommissioned: bool,
 }
 

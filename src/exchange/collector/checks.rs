@@ -1,6 +1,6 @@
-//! Checks fields from other hosts before they become a resource on this host: the consents of the
-//! rule, the types of the fields, and paths that must stay in their directory. The checks never
-//! change a value to make it fit.
+//! Checks fields from other hosts before they become a resource on this host. Risky effects need a
+//! consent, which is an entry in the rule's `allow` list. Each field must have the right type, and
+//! paths must stay inside the rule's directory. The checks never change a value to make it fit.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use crate::kind::{FieldDef, FieldType, Kind, Power, str_field};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
-/// Whether a path that should be below `within` can lead out of it. A `..` after a name can lead
-/// out, because the name may be a symbolic link. A path that names `within` itself must end with a
-/// slash: an export must not replace this directory by a file.
+/// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
+/// be a symbolic link. A path that names `within` itself must end with a slash: an export must not
+/// replace this directory by a file.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {
@@ -39,13 +39,13 @@ pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (Re
     }
 }
 
-/// The directory that a path must not leave when it is opened. The root directory needs no check.
+/// Returns the directory to which file access is confined, or `None` for `/`, which needs no check.
 pub(super) fn fence(within: &str) -> Option<Arc<Path>> {
     let clean = clean(within);
     (clean != "/").then(|| Path::new(&clean).into())
 }
 
-/// The resource that the kind builds from the fields, and the path that it manages.
+/// Builds a resource from the fields. Also returns the path that the resource manages, if any.
 pub(super) fn build(
     kind: &Kind,
     id: &ResourceId,
@@ -136,8 +136,8 @@ pub(super) fn consent_to_kind(
     }
 }
 
-/// Checks that the rule consents to the effects of these fields. `given` are the fields that the
-/// exporting host chose, `whole` are all fields.
+/// Checks that the rule's `allow` list permits the effects of these fields. `given` are the fields
+/// that the exporting host chose, `whole` are all fields.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
     kind: &str,
@@ -153,7 +153,7 @@ pub(super) fn consent_to_fields(
     Ok(())
 }
 
-/// The consents that these fields need on this host, and the reason for each.
+/// The entries that the rule's `allow` list needs for these fields, and the reason for each.
 pub(super) fn needed_consents(
     kind: &str,
     given: &Fields,
@@ -162,7 +162,7 @@ pub(super) fn needed_consents(
     match kind {
         "file" => consents_of_file(given),
         "kv" if !whole.contains_key("value") => {
-            vec![(Consent::Remove, "without a value, it removes the key;".to_owned())]
+            vec![(Consent::Remove, "kv without a value removes the key;".to_owned())]
         }
         _ => Vec::new(),
     }

@@ -1,6 +1,6 @@
-//! Resolves conflicts between candidates of several hosts, and between candidates and the graph
-//! file. If exporting hosts disagree and the rule names no winner, the resource that was applied
-//! before stays.
+//! Resolves conflicts among collected resources, and between them and the resources of the local
+//! graph file. If exporting hosts disagree and the rule names no winner, the resource that was
+//! applied before stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,9 +20,9 @@ struct ChosenCandidate {
     target: Option<PathBuf>,
 }
 
-/// Returns the resources that win, and adds the other exports to `held`. The flag is true if a
-/// conflict blocks an export that may have been applied before. `candidates` are sorted by
-/// identity.
+/// Returns the resources that win, and adds the other exports to `held`. The returned boolean is
+/// true if a conflict blocks an export that may have been applied before. `candidates` are sorted
+/// by identity.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -43,8 +43,8 @@ pub(super) fn settle(
     one_per_target(winners, occupied, context.applied, held)
 }
 
-/// Handles candidates with the identity of a local resource, which always wins. Reports a conflict
-/// only if another host exports the resource with different fields.
+/// Handles candidates that have the same kind and name as a local resource. The local resource
+/// always wins. Reports a conflict only if another host exports the resource with different fields.
 fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<HeldExport> {
     let others: Vec<HostName> = group
         .iter()
@@ -106,7 +106,8 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
             let best = group.iter().filter_map(rank).min()?;
             let mut ranked = group.iter().filter(|one| rank(one) == Some(best));
             let first = ranked.next()?;
-            // If several candidates have the same preference, they must agree.
+            // If several candidates have the same preference, none of them wins unless their fields
+            // are equal.
             ranked.all(|one| one.fields == first.fields).then_some(first)
         }
     }
@@ -154,8 +155,9 @@ fn differing(group: &[Candidate]) -> String {
     all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
 }
 
-/// Allows one resource per target. A local resource always keeps its target. If several collected
-/// resources share a target, only the previous owner of the target is applied.
+/// Ensures that only one resource manages each path. A local resource always keeps its path. If
+/// several collected resources have the same path, only the resource that already managed it is
+/// applied.
 fn one_per_target(
     winners: Vec<ChosenCandidate>,
     occupied: &Occupied,

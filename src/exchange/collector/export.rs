@@ -1,5 +1,5 @@
-//! One export as the rules see it, and the candidate that a rule makes from it. Conditions, names
-//! and paths never see sealed fields, because messages show their values.
+//! One export as the rules see it, and the candidate that a rule makes from it. Sealed (encrypted)
+//! fields cannot be used in conditions, names or paths, because those appear in messages.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(super) struct OfferedExport<'a> {
     pub(super) host_labels: &'a BTreeMap<String, String>,
     pub(super) authenticated: bool,
     pub(super) ruling: Ruling,
-    /// All fields, if some are sealed.
+    /// All fields after decryption. `None` if the export has no sealed fields.
     pub(super) opened: Option<Fields>,
 }
 
@@ -43,7 +43,8 @@ pub(super) fn opened(
 /// The values that templates can use, with and without the sealed fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// Values for fields that are never shown. They include the sealed fields.
+    /// The values including the decrypted fields. Only templates for secret fields, which are never
+    /// printed, may use them.
     pub(super) opened: Option<Vars<'a>>,
 }
 
@@ -111,11 +112,11 @@ pub(super) struct Candidate {
     pub(super) meta: Arc<Meta>,
     /// The resource that its kind built from the fields.
     pub(super) built: Built,
-    /// The path that it manages. No two resources may have the same target.
+    /// The path that the resource manages. No two resources may manage the same path.
     pub(super) target: Option<PathBuf>,
-    /// The directory that its paths must not leave.
+    /// The directory that the resource's paths must stay inside.
     pub(super) within: Option<Arc<Path>>,
-    /// The full rule that selected it.
+    /// The rule that selected the export. `None` for a legacy rule.
     pub(super) rule: Option<Arc<CompiledRule>>,
     pub(super) revision: i64,
 }

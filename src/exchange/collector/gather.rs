@@ -36,8 +36,8 @@ pub(super) fn all(
         match one(context, rule, fields, exports) {
             Ok(candidate) => candidates.push(candidate),
             Err(reason) => {
-                // The last resource stays if the new one cannot be made now. It does not stay if
-                // the new one was rejected.
+                // Keep the previous resource after a template error or an invalid field. Drop it
+                // after other errors, such as a forbidden path.
                 if matches!(reason.code, ReasonCode::Xc05 | ReasonCode::Xc07) {
                     candidates.extend(hold::last_set(context, rule));
                 }
@@ -83,8 +83,8 @@ fn one(
         })
 }
 
-/// Checks the consents for a powerful kind. A resource made from exported data needs the same
-/// consents as an exported resource.
+/// Checks that the rule may create a powerful kind such as `exec`. A gathered resource needs the
+/// same `allow` entries as a resource that is collected directly.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,

@@ -1,6 +1,6 @@
-//! Keeps the last set of resources that a rule made, although the exports have changed. This
-//! happens if there are too few or too many exports, if their number drops suddenly, or if the rule
-//! waits for more changes.
+//! Lets a rule keep its previous resources (its "last set") even though the exports have changed.
+//! This happens if there are too few or too many exports, if their number drops suddenly, or if the
+//! rule waits for more changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::kind::{self, Kind, Power};
 use crate::spec::rule::{Consent, Expect, Gone, Wait};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// How long a rule keeps its last set after a sudden drop, unless it sets `hold`.
+/// How long a rule keeps its last set after it has lost more exports than `max_drop` allows. The
+/// rule's `hold` setting overrides this default.
 const HOLD: Duration = Duration::from_secs(600);
 
 /// The state of each rule, by its ID.
@@ -34,15 +35,15 @@ struct Hold {
     settled: Option<Settled>,
 }
 
-/// Detects a sudden drop in the number of exports. Such a drop may be caused by a fault, and not be
-/// intended by the exporting hosts.
+/// Detects a sudden drop in the number of exports. Such a drop may come from an outage instead of a
+/// deliberate withdrawal.
 #[derive(Clone, Default)]
 struct SuddenDrop {
     /// The number of exports when the set was last applied.
     good: usize,
     /// When the rule stops keeping its last set.
     until: Option<Duration>,
-    /// An operator has accepted the next set as it is.
+    /// Whether an operator has allowed the drop with `quorate collect accept`.
     accepted: bool,
 }
 
@@ -52,7 +53,7 @@ struct Settled {
     change: Option<Change>,
 }
 
-/// The difference between the current exports and the applied ones.
+/// Changed exports that a rule with `wait` has not applied yet.
 #[derive(Clone)]
 struct Change {
     exports: Vec<Judged>,
@@ -72,8 +73,8 @@ impl Holds {
         })
     }
 
-    /// Forgets the state of all rules that now select other exports. Other edits of the file do not
-    /// affect a set that is kept after a sudden drop.
+    /// Forgets the state of each rule that was removed, or edited to select different exports.
+    /// After any other edit of the graph file, a rule still keeps its last set.
     pub(super) fn keep_same(&mut self, rules: &[CollectRule]) {
         let is_same = |before: &FullRule, rule: &CollectRule| match rule {
             CollectRule::Full(rule) => before.takes_as(rule),
@@ -82,7 +83,7 @@ impl Holds {
         self.0.retain(|_, hold| rules.iter().any(|rule| is_same(&hold.rule, rule)));
     }
 
-    /// Ends all waits for more changes.
+    /// Makes all rules with `wait` apply their pending changes in the next step.
     pub(super) fn end_waits(&mut self) {
         self.0.values_mut().for_each(|hold| hold.settled = None);
     }
@@ -115,7 +116,8 @@ impl Holds {
         changes.map(|change| change.due).filter(move |due| *due > now)
     }
 
-    /// The exports that rules with `wait` keep applying while they wait, by the number of the rule.
+    /// For each rule that `wait` currently delays, returns the previous exports, which stay
+    /// applied. The key is the index of the rule.
     pub(super) fn waiting(
         &mut self,
         context: &Context<'_>,
@@ -134,7 +136,7 @@ impl Holds {
                     waiting.insert(at, settled.exports.clone());
                 }
             } else {
-                // The next change waits only if this set is complete.
+                // Start delaying changes only after all exports are known.
                 *settled = context.known.now.then_some(Settled { exports, change: None });
             }
         }
@@ -177,7 +179,8 @@ impl Holds {
 }
 
 impl SuddenDrop {
-    /// Checks for a sudden drop. Returns the expectation that `count` does not meet.
+    /// Checks for a sudden drop. If the drop to `count` is too large, returns the limit as text for
+    /// the message.
     fn violated(&mut self, expect: Expect, count: usize, now: Duration) -> Option<String> {
         let percent = usize::from(expect.max_drop?);
         let hold = expect.hold.map_or(HOLD, Duration::from_secs);
@@ -193,7 +196,8 @@ impl SuddenDrop {
 }
 
 impl Settled {
-    /// Records the current exports. Returns true while they are not applied yet.
+    /// Records the current exports. Returns true if the rule must still wait before it applies
+    /// them.
     fn waits(&mut self, exports: &[Judged], now: Duration, wait: Wait) -> bool {
         let apply = |settled: &mut Settled| {
             *settled = Settled { exports: exports.to_vec(), change: None };
@@ -234,7 +238,8 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
     }
 }
 
-/// The last set of a rule, as new candidates. It does not include resources that are being removed.
+/// Returns the currently applied resources of a rule as candidates, except for resources that are
+/// being removed.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
     let again = |one: &Collected| {
@@ -258,8 +263,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether an operator has decommissioned all hosts of this resource or denied their exports. The
-/// policy applies to exported names, so it is not checked if the rule chose the name.
+/// Whether an operator has decommissioned all hosts that export this resource, or denied their
+/// exports. The policy applies to exported names, so it is not checked if the rule chose the name.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -282,7 +287,7 @@ fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> boo
 }
 
 /// Whether the rule in its current form could have made this resource. An earlier rule with the
-/// same ID may have had other settings or more consents.
+/// same ID may have had other settings or a longer `allow` list.
 pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool {
     let declared = &rule.declared;
     let fits = match &declared.gather {
@@ -294,8 +299,8 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
         && (!powerful || declared.allow.contains(&Consent::Power))
 }
 
-/// Keeps the earlier resources of rules with `gone: freeze` that the rules would not make now. A
-/// resource that this step rejected for its path, a missing consent or the policy is not kept.
+/// For rules with `gone: freeze`, keeps resources whose exports have disappeared. A resource is not
+/// kept if it is now rejected because of its path, a missing `allow` entry or the policy.
 pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {

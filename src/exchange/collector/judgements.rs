@@ -1,5 +1,5 @@
-//! The verdicts of the rules on single exports. A verdict is kept until its export, the rules or
-//! the site change, so one changed export costs one new verdict.
+//! Evaluates the rules for each export and caches the result (the verdict). An export is evaluated
+//! again only if the export, the rules or the site settings change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::spec::rule::Own;
 
 /// The result for one export, independent of all other exports.
 pub(super) enum Verdict {
-    /// Selected by the rule with this number.
+    /// Selected by the rule with this index.
     Taken(usize, Candidate),
     /// Selected by a rule with `gather`, which makes one resource from many exports.
     Gathered(usize),
@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    /// The number of the rule that selected the export.
+    /// The index of the rule that selected the export.
     pub(super) fn rule(&self) -> Option<usize> {
         match self {
             Verdict::Taken(at, _) | Verdict::Gathered(at) => Some(*at),
@@ -48,7 +48,7 @@ impl Judgements {
         exports: &[Arc<Export>],
         judge: impl Fn(&Export) -> Vec<Verdict>,
     ) -> usize {
-        // Most exports are unchanged. The equal ones at both ends of the lists are skipped.
+        // Most exports are unchanged, so skip the common prefix and suffix of the two lists.
         let alike = |(old, new): &(&Judged, &Arc<Export>)| Arc::ptr_eq(&old.0, new);
         let head = self.0.iter().zip(exports).take_while(alike).count();
         let rest = self.0[head..].iter().rev().zip(exports[head..].iter().rev());
@@ -76,7 +76,7 @@ impl Judgements {
     }
 }
 
-/// The verdicts, sorted by their result.
+/// The verdicts, grouped by their result.
 pub(super) struct Sorted<'a> {
     pub(super) candidates: Vec<Candidate>,
     pub(super) held: Vec<HeldExport>,

@@ -1,6 +1,6 @@
-//! Rules in the format of mgmt. All rules of one kind act as one rule, with the last pattern that
-//! is not empty. Unlike mgmt, they reject powerful kinds and paths that leave the directory of the
-//! pattern.
+//! Legacy rules: collect rules in mgmt's format. All rules for one resource kind are merged, and
+//! the last non-empty `pattern` wins. Unlike mgmt, quorate rejects powerful kinds such as `exec`,
+//! and paths outside the `pattern` directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,8 +65,8 @@ pub(super) fn one_per_kind<'a>(
     merged
 }
 
-/// Why a pattern is not valid. The YAML reader rejects such patterns too, but a program can come
-/// from elsewhere.
+/// Why a pattern is not valid. The YAML reader rejects such patterns too, but a program can also be
+/// built without YAML.
 fn bad_pattern(pattern: &str) -> Option<&'static str> {
     if !pattern.ends_with('/') {
         Some("pattern must end in \"/\"")
@@ -77,13 +77,14 @@ fn bad_pattern(pattern: &str) -> Option<&'static str> {
     }
 }
 
-/// The candidate that the rule makes from an export, or the reason why it makes none.
+/// Applies the rule to an export. Returns the candidate resource, or the reason why the export is
+/// not applied.
 pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, HeldExport> {
     let address = &one.export.address;
     make(rule, one).map_err(|(code, text)| held(address.id(), &address.from, code, &text, ""))
 }
 
-/// The error for an export that needs a consent. Legacy rules cannot give any.
+/// The error for an export that needs an entry in `allow`. Legacy rules have no `allow` list.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
     let text = format!("{what} needs allow: [{word}], which only the full form of a rule can set");

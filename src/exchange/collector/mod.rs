@@ -4,15 +4,15 @@
 //!
 //! In one step, the collector:
 //! - compiles the rules that have changed
-//! - judges the exports that have changed ([`judgements`])
-//! - keeps the last set of a rule if the new set has an unexpected size ([`hold`])
+//! - evaluates the rules for the exports that have changed ([`judgements`])
+//! - keeps a rule's previous resources if the number of its exports is unexpected ([`hold`])
 //! - makes one resource from many exports ([`gather`])
 //! - resolves conflicts ([`conflicts`])
 //! - removes resources that no host exports any more ([`removal`])
 //! - adds the edges of the rules ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
-//! export. All legacy rules of one kind act as one rule, at the position of the first of them. A
+//! export. Legacy rules (in mgmt's format) for the same kind are merged into the first such rule. A
 //! bad export affects only its own resource.
 
 use std::borrow::Cow;
@@ -59,7 +59,7 @@ pub struct Input<'a> {
     pub program: &'a Arc<Program>,
     /// This host.
     pub me: &'a ThisHost,
-    /// The settings of operators for hosts and exports.
+    /// The site settings: host labels, decommissioned hosts and the export policy.
     pub site: &'a Arc<Site>,
     /// All live exports, sorted by address.
     pub exports: &'a [Arc<Export>],
@@ -70,7 +70,8 @@ pub struct Input<'a> {
     pub applied: &'a [Collected],
     /// Resources that were removed since the previous step because no host exports them any more.
     pub removed: &'a [ResourceId],
-    /// Rules that accept a much smaller set of exports once, because an operator allowed it.
+    /// The rules that may exceed `max_drop` in this step, because an operator ran
+    /// `quorate collect accept`.
     pub accepted: &'a [Arc<str>],
 }
 
@@ -97,7 +98,8 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// The default for a document of exports: a missing export was not necessarily withdrawn.
+    /// The default suits exports that were read from a file: a missing export was not necessarily
+    /// withdrawn.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
@@ -155,8 +157,8 @@ impl Collector {
         }
     }
 
-    /// Whether this rule keeps its last set after a sudden drop. An operator can then accept the
-    /// new set.
+    /// Whether this rule keeps its previous resources because it lost more exports than `max_drop`
+    /// allows. An operator can then accept the drop.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
     }
@@ -228,7 +230,7 @@ fn compile_policy(policy: &Policy) -> Result<Judge, String> {
 
 /// All rules of this host and the policy of the site, in compiled form.
 struct Rules {
-    /// In the order of the file.
+    /// The rules, in the order of the graph file.
     all: Vec<Rule>,
     /// Mistakes in the rules.
     messages: Vec<String>,

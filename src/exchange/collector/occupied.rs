@@ -20,9 +20,9 @@ pub(super) struct Occupied {
 /// An object that a resource manages, regardless of the resource's name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// A path, whatever the kind.
+    /// A path. Resources of different kinds can conflict over it.
     Path(PathBuf),
-    /// Another object, as its kind names it.
+    /// An object other than a path, such as a store key: the resource kind and the object's name.
     Thing(&'static str, String),
 }
 

@@ -12,10 +12,11 @@ use crate::ident::ResourceId;
 use crate::spec::FullRule;
 use crate::spec::rule::Reference;
 
-/// The highest number of edges that one rule may add.
+/// The maximum number of edges that one rule may add.
 const EDGES_MAX: usize = 100_000;
 
-/// Adds the edges of all rules. A rule whose edges close a cycle loses its resources.
+/// Adds the edges of all rules. If the edges of a rule would create a cycle, the rule's resources
+/// are dropped.
 pub(super) fn apply(
     rules: &Rules,
     mut resources: Vec<Collected>,
@@ -55,7 +56,7 @@ pub(super) fn apply(
     }
 }
 
-/// The edges of all rules. The caller knows that they do not close a cycle.
+/// The edges of all rules. The caller must already have checked them for cycles.
 pub(super) fn of(rules: &Rules, resources: &[Collected]) -> Vec<EdgeSpec> {
     full(rules).flat_map(|rule| of_rule(rule, resources)).collect()
 }

@@ -8,20 +8,22 @@ use crate::graph::{Collected, EdgeSpec};
 use crate::ident::{HostName, ResourceId};
 use crate::kind;
 
-/// Why an export was not applied as it is. The numbers are part of the interface.
+/// Why an export was not applied as it is. The codes are a stable interface and must not be
+/// renumbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReasonCode {
-    /// Two hosts export the same identity with different values.
+    /// Two hosts export the same kind and name with different values.
     Xc01,
-    /// A local resource has the same identity and other values.
+    /// A local resource has the same kind and name, but different values.
     Xc02,
-    /// Another resource has the same target.
+    /// Another resource manages the same path.
     Xc03,
     /// The path leaves the rule's directory.
     Xc04,
-    /// A template has no result: an undefined name, a wrong type, or too much work.
+    /// A template failed: it uses an undefined name or a wrong type, or exceeds its evaluation
+    /// limit.
     Xc05,
-    /// A powerful kind or field lacks a consent.
+    /// The export's kind or one of its fields needs an entry in the rule's `allow` list.
     Xc06,
     /// The record or its fields do not form a valid resource.
     Xc07,
@@ -35,9 +37,9 @@ pub enum ReasonCode {
     Xc11,
     /// This agent does not know the kind or the record version.
     Xc12,
-    /// Sealed for other hosts only, or this host cannot open it.
+    /// The export is encrypted for other hosts only, or its decryption failed.
     Xc13,
-    /// The policy or the exporter excludes this host.
+    /// The policy denies the export, its host is decommissioned, or its `to` excludes this host.
     Xc14,
 }
 
@@ -62,7 +64,7 @@ impl ReasonCode {
         }
     }
 
-    /// Whether a resource that should be here is missing, so that the agent's health is degraded.
+    /// Whether this code degrades the agent's health, because an expected resource is missing.
     pub fn degrades(self) -> bool {
         !matches!(
             self,
@@ -88,9 +90,9 @@ pub struct HeldExport {
     pub id: ResourceId,
     /// The hosts that export it.
     pub from: Vec<HostName>,
-    /// The reason, for programs.
+    /// The machine-readable reason.
     pub code: ReasonCode,
-    /// The reason, for people. This is the whole line `CODE SUBJECT: TEXT[; ACTION][, rule ID]`.
+    /// The human-readable reason. This is the whole line `CODE SUBJECT: TEXT[; ACTION][, rule ID]`.
     pub message: String,
 }
 
@@ -103,8 +105,8 @@ impl HeldExport {
             // No agent publishes a name with control characters, so such an export was never
             // applied.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
-            // A newer record version can replace one that was applied. An unknown kind was never
-            // applied.
+            // If only the record's format is unknown, an earlier version may have been applied. An
+            // export of an unknown kind was never applied.
             ReasonCode::Xc12 => kind::find(self.id.kind()).is_some(),
             _ => false,
         }
@@ -140,16 +142,16 @@ pub struct Collection {
     /// All messages without duplicates, sorted: the messages in `held` and the warnings about
     /// rules.
     pub messages: Vec<String>,
-    /// Some exports are neither applied nor withdrawn. Resources made from them earlier must not
-    /// change.
+    /// Whether some exports still exist but cannot be applied now. Resources that were created from
+    /// them earlier must not change.
     pub is_withheld: bool,
-    /// A rule waits for more changes before it applies the current ones.
+    /// Whether a rule with `wait` is delaying changes.
     pub is_waiting: bool,
     /// When the next step is due even if nothing changes. It uses the same clock as the `now`
     /// argument of a step.
     pub next_look: Option<Duration>,
     /// The resources that the next agent run must remove if no host exports them by then.
     pub pending_removals: Vec<Collected>,
-    /// How many exports were judged in this step. Only changed exports are judged.
+    /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,
 }

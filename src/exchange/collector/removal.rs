@@ -1,10 +1,10 @@
 //! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
-//! resource, the agent applies its opposite once. The agent also removes resources that an earlier
-//! agent run created.
+//! resource, the agent applies its inverse once, for example the same file with `state: absent`.
+//! The agent also removes resources that an earlier agent run created.
 //!
 //! A resource is not removed in these cases: not all exports are known, its export may exist but is
-//! not applied, another resource on this host manages the same object, or the rule would not
-//! consent to the resource now.
+//! not applied, another resource on this host manages the same object, or the rule no longer
+//! permits the resource.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,9 +23,10 @@ use crate::kind::{self, Kind};
 use crate::spec::rule::{Consent, Gone};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// Adds the opposite of each resource that a rule with `gone: remove` no longer makes. `resources`
-/// must be sorted by identity and stays sorted. `pending` holds resources of earlier agent runs.
-/// Resources that no longer need a removal are deleted from `pending`.
+/// For each resource that a rule with `gone: remove` no longer produces, adds the inverse resource,
+/// which removes it. `resources` must be sorted by identity and stays sorted. `pending` holds
+/// resources of earlier agent runs. Resources that no longer need a removal are deleted from
+/// `pending`.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -68,8 +69,8 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
     rules.full().filter(|rule| removes(&rule.declared))
 }
 
-/// Returns the opposite of a resource that this agent run created. While the resource must stay,
-/// returns the resource itself.
+/// Returns the inverse of a resource that was created since the agent started. If the resource must
+/// not be removed yet, returns it unchanged.
 fn of_this_run(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -124,7 +125,7 @@ fn of_earlier_runs(
     going
 }
 
-/// The opposite of a resource, which undoes it. It keeps none of the resource's own fields.
+/// Builds the inverse resource that removes `one`. `fields` replaces all original fields.
 fn opposite(one: &Collected, fields: Fields) -> Collected {
     Collected { fields, gone: true, built: Built::default(), ..one.clone() }
 }
@@ -132,7 +133,7 @@ fn opposite(one: &Collected, fields: Fields) -> Collected {
 enum Removal {
     /// The collector stops managing the resource and never removes it.
     Forgotten,
-    /// The resource stays unchanged until more is known.
+    /// The resource stays unchanged until it is clear whether its export still exists.
     Stays,
     Goes,
 }
@@ -159,8 +160,8 @@ fn removal(
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
-            // The resource may come from this export, whose name on this host can be unknown. Do
-            // not remove the resource only because a consent or a key is missing.
+            // The resource may come from this export, under a name that the rule chose. A missing
+            // `allow` entry or decryption key must not cause a removal.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
             // The export is not meant for this host any more.
             ReasonCode::Xc14 => {}
@@ -173,10 +174,11 @@ fn removal(
 }
 
 /// The resources that the next agent run must remove if no host exports them by then. The list
-/// contains the opposites of `collected` and the pending removals from earlier runs.
+/// contains the inverses of `collected` and the pending removals from earlier runs.
 ///
-/// The list omits exports of this host, because the agent publishes them only after its start. It
-/// also omits fields that may have been sealed, because the list is stored on disk.
+/// The list omits exports of this host, because they would look withdrawn until the restarted agent
+/// has published them again. It also omits fields that may have been sealed, because the list is
+/// stored on disk.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

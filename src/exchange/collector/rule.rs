@@ -1,6 +1,6 @@
-//! Applies a rule in the full form to one export. The steps are, in this order: consent to the
-//! kind, the name, the fields to keep, the fields to set, their types, consent to the fields, and
-//! the directory that no path may leave.
+//! Applies a full (non-legacy) collect rule to one export. The rule first checks that the kind is
+//! allowed. It then renames the export, drops fields and sets fields. Finally, it checks the types
+//! of the fields, the `allow` entries that they need, and the path.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,15 +31,15 @@ pub(super) struct CompiledRule {
     name: Option<Template>,
     set: Vec<(String, FieldTemplate)>,
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
-    /// The directory that no path may leave, if the rule names one.
+    /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
-    /// The same directory, for the code that opens paths.
+    /// `within` as a normalised path, which confines file access when the resource runs.
     pub(super) fence: Option<Arc<Path>>,
     /// The hosts that win a conflict, in order of preference.
     pub(super) preferred: Option<Globs>,
 }
 
-/// A value in which each text is a template.
+/// A value in which each string is a template.
 pub(super) enum FieldTemplate {
     Is(Value),
     Text(Template),
@@ -106,7 +106,7 @@ impl CompiledRule {
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
-                let text = "the rule sets no directory for it; add `within`; not applied";
+                let text = "the rule has no target directory; add `within`; not applied";
                 Err((ReasonCode::Xc04, text.to_owned()))
             }
         }
@@ -213,7 +213,9 @@ impl FieldTemplate {
         self.value(kind, field, seen.of(kind, field)).map_err(|(code, text)| {
             match seen.hides(kind, field) && !self.is_literal() {
                 true => {
-                    let text = format!("`{field}` has no value; the reason could show a secret");
+                    let text = format!(
+                        "cannot render `{field}` (details hidden: they could show a secret)"
+                    );
                     (code, format!("{text}; not applied"))
                 }
                 false => (code, text),
@@ -246,7 +248,8 @@ pub(super) fn gathers(rule: &CompiledRule, one: &OfferedExport<'_>) -> Result<()
         .map_err(|(code, text)| held(address.id(), &address.from, code, &text, &rule.suffix()))
 }
 
-/// The candidate that the rule makes from an export, or the reason why it makes none.
+/// Applies the rule to an export. Returns the candidate resource, or the reason why the export is
+/// not applied.
 pub(super) fn take(
     rule: &Arc<CompiledRule>,
     one: &OfferedExport<'_>,
@@ -294,7 +297,8 @@ fn make(
     }
     let mut fields = one.fields()?.clone();
     let dropped = keep(&said.take, &mut fields);
-    // The fields that the exporting host influenced. The consents depend on them.
+    // Track the fields that the exporting host influenced, because they decide which `allow`
+    // entries the rule needs.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;
@@ -341,7 +345,7 @@ fn make(
     })
 }
 
-/// Removes the fields that the rule does not take, and returns their names.
+/// Removes the fields that the rule's `take` or `drop` setting excludes, and returns their names.
 fn keep(take: &Take, fields: &mut Fields) -> Vec<String> {
     let stays = |name: &str| match take {
         Take::All => true,

@@ -20,37 +20,38 @@ use crate::spec::HostSelector;
 /// The explanation for one export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explained {
-    /// The host that exports it.
+    /// The exporting host.
     pub from: String,
     /// The channel.
     pub channel: String,
-    /// Its kind.
+    /// The resource kind.
     pub kind: String,
-    /// The name that it is published under.
+    /// The name under which the export is published.
     pub name: String,
-    /// The revision of its last change.
+    /// The store revision of the last change.
     pub revision: i64,
-    /// `rbac` if etcd authentication confirms that its host wrote it, otherwise `no`.
+    /// `rbac` if etcd authentication confirms that the exporting host wrote the export, otherwise
+    /// `no`.
     #[serde(default)]
     pub auth: String,
     /// `claimed`, `held` or `unmatched`.
     pub state: String,
-    /// The resource that was made from it, or the reason why there is none: `file[x]`, `XC05 …`,
-    /// `nearest rule …`.
+    /// The resource that was made from the export, or the reason why there is none. Examples:
+    /// `file[x]`, `XC05 …`, `nearest rule …`.
     pub result: String,
     /// The steps of the evaluation: a label and a text for each.
     pub steps: Vec<(String, String)>,
 }
 
-/// Explains the result for each export, in their order, for a collector that starts with this
-/// input.
+/// Runs a new collector on `input`, and returns one explanation for each export, in input order.
 pub fn explain(input: Input<'_>) -> Vec<Explained> {
     let mut collector = Collector::default();
     let collection = collector.step(Duration::ZERO, input);
     let program = collector.program_here(input.program);
     let Collector { rules, occupied, .. } = &collector;
     let context = Context::new(Duration::ZERO, &input, &program, rules, occupied);
-    // An index by name. A search through all resources for each export would take quadratic time.
+    // Index the resources by kind and name. A search through all resources for each export would
+    // take quadratic time.
     let made: BTreeMap<&ResourceId, &Collected> =
         collection.resources.iter().map(|one| (&one.id, one)).collect();
     let mut refused: BTreeMap<&ResourceId, &HeldExport> = BTreeMap::new();
@@ -145,7 +146,7 @@ pub fn text(all: &[Explained], in_full: bool) -> String {
     text
 }
 
-/// Records the steps of one export through the rules, for people.
+/// A human-readable log of how the rules evaluated one export.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
     /// A label and a text for each step, in order.

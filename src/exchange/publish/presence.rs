@@ -8,14 +8,14 @@ use crate::store::LeaseId;
 /// The agent that wants to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentInstance {
-    /// The ID of its state directory.
+    /// The ID of the agent's state directory.
     pub instance: String,
-    /// The ID of its process.
+    /// The ID of the agent's process.
     pub run: String,
 }
 
 impl AgentInstance {
-    /// The session with this ID, continued by this agent.
+    /// Returns a [`Session`] for this agent with the given session ID.
     pub fn session(&self, session: &str) -> Session {
         Session {
             instance: self.instance.clone(),
@@ -26,14 +26,14 @@ impl AgentInstance {
     }
 }
 
-/// The other agent that holds the presence of this host.
+/// The other agent that owns this host's presence record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rival {
     /// An agent with another state directory.
     Instance(String),
     /// Another process with a copy of our state directory.
     Copy,
-    /// An agent that writes the presence in an unknown format.
+    /// An agent that writes the presence record in an unknown format.
     Unknown,
 }
 
@@ -62,8 +62,8 @@ pub enum PresenceState {
     },
 }
 
-/// Compares this agent with the presence and the exports that the store has for its host. `written`
-/// is the revision of this agent's last write to the exports, or 0 if there was none.
+/// Finds out whether this agent, another agent or no agent owns the host's presence record.
+/// `written` is the revision of this agent's last write to the exports, or 0 if there was none.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,
@@ -87,9 +87,9 @@ pub fn standing(
     }
 }
 
-/// Whether another process with the same state directory has written after us. The latest process
-/// continues and the earlier one stops publishing, so that two copies do not overwrite each other's
-/// exports forever.
+/// Whether another process with the same state directory has published since this process last did.
+/// The latest process continues and the earlier one stops publishing, so that two copies do not
+/// overwrite each other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);
     written > 0 && other && own.revision > Some(written)

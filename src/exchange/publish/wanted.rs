@@ -1,5 +1,6 @@
-//! The exports of a program on one host: names, fields and terms. If an export cannot be made, the
-//! agent reports it and publishes no part of it.
+//! Computes the exports that a graph file declares for one host, with their names, fields,
+//! recipients and lifetimes. If an export cannot be computed, the agent reports it and publishes no
+//! part of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,27 +21,27 @@ pub struct WantedExport {
     pub channel: String,
     /// The kind.
     pub kind: String,
-    /// The name that it is published under.
+    /// The name under which the export is published.
     pub name: String,
     /// The fields that are published.
     pub fields: Fields,
-    /// Its labels.
+    /// The export's labels.
     pub labels: BTreeMap<String, String>,
-    /// The hosts that may collect it.
+    /// The hosts that may collect the export.
     pub to: HostSelector,
-    /// When it expires.
+    /// The lifetime of the export.
     pub life: Life,
     /// Whether some of its fields are sealed for certain hosts.
     pub sealing: Sealing,
-    /// The reason why it cannot be published, as a line `CODE SUBJECT: TEXT`.
+    /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
     /// The local resource that must succeed first. Until then, the store keeps the earlier version
     /// of this export.
     pub awaits: Option<ResourceId>,
 }
 
-/// Whether fields of an export are sealed for certain hosts, and whether they are already
-/// encrypted.
+/// Whether an export has fields to seal (encrypt for certain hosts), and whether that is already
+/// done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sealing {
     /// Every host can read all fields.
@@ -48,10 +49,10 @@ pub enum Sealing {
     Open,
     /// These fields must be sealed before the export is published.
     Wanted(BTreeSet<String>),
-    /// The fields are sealed. The export contains the sealed bytes as a field.
+    /// The fields are sealed. The export contains their ciphertext in one extra field.
     Done(Seal),
-    /// The fields cannot be sealed now, for this reason. A sealed version that is already in the
-    /// store stays there.
+    /// The fields cannot be sealed now. The text gives the reason. A sealed version that is already
+    /// in the store stays there.
     Waits(String),
 }
 
@@ -72,7 +73,7 @@ impl WantedExport {
         }
     }
 
-    /// The names of the sealed fields and the hosts that can open them.
+    /// The names of the sealed fields and the hosts that can decrypt them.
     pub(crate) fn seal(&self) -> Option<&Seal> {
         match &self.sealing {
             Sealing::Done(seal) => Some(seal),
@@ -85,14 +86,14 @@ impl WantedExport {
         record::digest_of(&self.fields, about)
     }
 
-    /// Its address in the store when `from` publishes it.
+    /// The export's address in the store when `from` publishes it.
     pub fn address(&self, from: &HostName) -> Address {
         let WantedExport { channel, kind, name, .. } = self;
         let (channel, kind, name) = (channel.clone(), kind.clone(), name.clone());
         Address { channel, kind, from: from.clone(), name }
     }
 
-    /// The topic that it is published under.
+    /// The topic (channel and kind) of the export.
     pub fn slot(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
     }
@@ -103,8 +104,8 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
     let here = |one: &&ResourceSpec| {
         one.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))
     };
-    // If the policy cannot be read, this host changes nothing, and collecting hosts accept nothing
-    // new.
+    // If the policy cannot be read, deny nothing, so that no export is withdrawn. Collecting hosts
+    // accept no new exports in that case.
     let judge = policy.judge().unwrap_or_default();
     let vars = Vars::of_host(me);
     let resources = program.resources.iter().filter(here);

@@ -8,14 +8,14 @@ use serde_json::Value as Json;
 
 use super::record::{GENERATION_MAX, VERSION, json, sha256};
 
-/// The agent that publishes.
+/// Identifies the agent that publishes a host's exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// The ID of its state directory.
+    /// The ID of the agent's state directory.
     pub instance: String,
-    /// The ID of its process.
+    /// The ID of the agent's process.
     pub run: String,
-    /// The ID of its session. An agent that restarts while the host's presence record still exists
+    /// The session ID. An agent that restarts while the host's presence record still exists
     /// continues the session.
     pub session: String,
     /// The time of writing, in seconds since 1970 by the host's own clock. It is stored in the
@@ -38,11 +38,12 @@ impl Session {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publisher {
     v: u64,
-    /// The ID of the state directory whose agent wrote it.
+    /// The ID of the state directory whose agent wrote this record.
     pub instance: String,
-    /// The ID of the process that wrote it.
+    /// The ID of the process that wrote this record.
     pub run: String,
-    /// The ID of the session that wrote it. Exports are live while the presence has the same ID.
+    /// The ID of the session that wrote this record. Exports are live while the host's presence
+    /// record has the same ID.
     pub session: String,
     /// The generation of the complete set. Records with a higher generation belong to a set that is
     /// still being written.
@@ -50,7 +51,7 @@ pub struct Publisher {
     pub generation: u64,
     /// The number of records in the set.
     pub count: usize,
-    /// The digest of the set; for listing.
+    /// The digest of the set of exports. It is only displayed.
     pub digest: String,
     /// The topics of the records, as `CHANNEL/KIND`.
     pub slots: Vec<String>,
@@ -59,7 +60,7 @@ pub struct Publisher {
     pub sets: Option<BTreeMap<String, String>>,
 }
 
-/// The record that shows that a host is present.
+/// The record that shows that a host's agent is running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Presence {
     v: u64,
@@ -72,7 +73,7 @@ pub struct Presence {
 }
 
 impl Publisher {
-    /// Describes a set of this generation.
+    /// Creates a publisher record with this generation number and no exports yet.
     pub fn new(session: &Session, generation: u64) -> Self {
         Publisher {
             v: VERSION,
@@ -102,7 +103,7 @@ impl Publisher {
         json(self)
     }
 
-    /// Decodes a record. Returns `None` if it is not in our format.
+    /// Decodes a record. Returns `None` if the format is invalid or unknown.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let publisher: Publisher = serde_json::from_slice(bytes).ok()?;
         (publisher.v == VERSION && publisher.generation <= GENERATION_MAX).then_some(publisher)
@@ -110,7 +111,7 @@ impl Publisher {
 }
 
 impl Presence {
-    /// The presence of the agent `instance`, which continues `session`.
+    /// Creates the presence record of the agent `instance`, which continues `session`.
     pub fn new(instance: &str, session: &str) -> Self {
         Presence {
             v: VERSION,
@@ -125,7 +126,7 @@ impl Presence {
         json(self)
     }
 
-    /// Decodes a record. Returns `None` if it is not in our format.
+    /// Decodes a record. Returns `None` if the format is invalid or unknown.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let presence: Presence = serde_json::from_slice(bytes).ok()?;
         (presence.v == VERSION).then_some(presence)

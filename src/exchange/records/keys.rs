@@ -7,11 +7,12 @@ use crate::exchange::{Address, ExportTopic};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::PREFIX;
 
-/// The part after [`PREFIX`] in the key of a record.
+/// The part after [`PREFIX`] in the key of an export record.
 const RECORD: &str = "x";
-/// The part after [`PREFIX`] in the key of a publisher.
+/// The part after [`PREFIX`] in the key of a publisher record, which describes all exports of a
+/// host.
 const PUBLISHER: &str = "xo";
-/// The part after [`PREFIX`] in the key of a presence.
+/// The part after [`PREFIX`] in the key of a presence record, which shows that a host is online.
 const PRESENCE: &str = "s";
 /// The part after [`PREFIX`] in the key of a piece of a body.
 const BODY: &str = "xb";
@@ -29,9 +30,9 @@ pub enum Key {
     Record(Address),
     /// The publisher record of a host.
     Publisher(HostName),
-    /// The presence of a host.
+    /// The presence record of a host.
     Presence(HostName),
-    /// Keeps exports of a host alive for this number of seconds after the host has gone.
+    /// Keeps exports of a host alive for this number of seconds after the host has gone offline.
     Lifetime(HostName, u64),
     /// An operator's record about a host.
     Host(HostName),
@@ -53,7 +54,7 @@ pub fn records_prefix() -> String {
     format!("{PREFIX}{RECORD}/")
 }
 
-/// The prefix of all publishers.
+/// The prefix of all publisher records.
 pub fn publishers_prefix() -> String {
     format!("{PREFIX}{PUBLISHER}/")
 }
@@ -73,7 +74,7 @@ pub fn lifetime(host: &HostName, seconds: u64) -> String {
     format!("{}/{}", presence(host), Life::For(seconds))
 }
 
-/// The prefix of all bodies of a host.
+/// The prefix of all bodies (separately stored large fields) of a host.
 pub fn bodies_prefix(from: &HostName) -> String {
     format!("{PREFIX}{BODY}/{}/", encode_segment(from.as_str()))
 }
@@ -92,30 +93,30 @@ pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
     (chunk(from, &found.0, found.1) == key).then_some(found)
 }
 
-/// The common prefix of records and publishers. A client that watches this prefix receives both in
-/// the order in which they were written. The prefix also covers bodies.
+/// The common prefix of export records and publisher records. A client that watches this prefix
+/// receives both in the order in which they were written. The prefix also covers bodies.
 pub fn exports_prefix() -> String {
     format!("{PREFIX}{RECORD}")
 }
 
-/// The prefix of all presences.
+/// The prefix of all presence records.
 pub fn presence_prefix() -> String {
     format!("{PREFIX}{PRESENCE}/")
 }
 
-/// The key of a record.
+/// The key of an export record.
 pub fn record(address: &Address) -> String {
     let Address { channel, kind, from, name } = address;
     let [channel, kind, from, name] = [channel, kind, from.as_str(), name].map(encode_segment);
     format!("{PREFIX}{RECORD}/{channel}/{kind}/{from}/{name}")
 }
 
-/// The key of a host's publisher.
+/// The key of a host's publisher record.
 pub fn publisher(host: &HostName) -> String {
     format!("{PREFIX}{PUBLISHER}/{}", encode_segment(host.as_str()))
 }
 
-/// The key of a host's presence.
+/// The key of a host's presence record.
 pub fn presence(host: &HostName) -> String {
     format!("{PREFIX}{PRESENCE}/{}", encode_segment(host.as_str()))
 }

@@ -1,5 +1,6 @@
-//! A checksum with which a collecting host detects whether it has received all records of a set, in
-//! any order. It does not protect against forgery: a host can only forge its own set.
+//! A checksum with which a collecting host detects whether it has received all records of a host's
+//! export set. The order of the records does not matter. The checksum need not resist forgery,
+//! because a host could only forge its own set.
 
 use sha2::{Digest, Sha256};
 

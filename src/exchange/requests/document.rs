@@ -16,7 +16,7 @@ use crate::spec::HostSelector;
 /// The exports of a site and the properties of its hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ExportsDocument {
-    /// Sorted by address, without duplicates.
+    /// The exports, sorted by address and without duplicates.
     pub exports: Vec<Arc<Export>>,
     /// The known properties of hosts.
     pub hosts: BTreeMap<HostName, HostInfo>,
@@ -45,7 +45,7 @@ struct One {
     labels: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     to: Option<Vec<String>>,
-    /// The content. `unreadable` gives the reason if there is none.
+    /// The export's fields. If they cannot be read, `unreadable` gives the reason.
     #[serde(default)]
     fields: serde_json::Map<String, Json>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ fn default_channel() -> String {
     DEFAULT_CHANNEL.to_owned()
 }
 
-/// A printed list of exports.
+/// The output of `quorate exports list --json` when a filter such as `--from` is given.
 #[derive(Deserialize)]
 struct Listed {
     v: u64,
@@ -108,7 +108,7 @@ impl From<Listed> for Document {
 /// The state of a record that other hosts may collect.
 const LIVE: &str = "live";
 
-/// Reads an exports document, or a printed list of exports.
+/// Reads an exports document, or the filtered output of `quorate exports list --json`.
 pub fn parse(text: &str) -> Result<ExportsDocument, String> {
     // Some editors write a byte order mark at the start.
     let text = text.trim_start_matches('\u{feff}');

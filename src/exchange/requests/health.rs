@@ -1,5 +1,5 @@
-//! Whether a message about exports means that the health of an agent is degraded. Only the code at
-//! the start of the message counts. These codes are part of the interface.
+//! Decides which messages about exports mark an agent's health as degraded. Only the code at the
+//! start of the message counts. These codes are part of the interface.
 
 /// Whether the message reports a missing resource: an export that is not applied, or an export of
 /// this host that is not published. Exports that a policy or a rule excludes do not count as

@@ -1,5 +1,5 @@
-//! Lists all records in the store, live or not, for people and programs. The values of sealed
-//! fields are never shown.
+//! Lists all records in the store, including expired records. The values of sealed fields are never
+//! shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,40 +24,41 @@ use crate::store::{PREFIX, Snapshot};
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Row {
-    /// The host that exports it.
+    /// The exporting host.
     pub from: String,
     /// The channel that the export is published in.
     pub channel: String,
-    /// Its kind.
+    /// The resource kind.
     pub kind: String,
-    /// The name that it is published under.
+    /// The name under which the export is published.
     pub name: String,
-    /// The hosts that may collect it.
+    /// The hosts that may collect the export.
     pub to: Vec<String>,
     /// `session`, `permanent` or a duration.
     pub life: String,
-    /// `live`, `gone` with its host, `decommissioned`, `denied` by the policy, or `unreadable`.
+    /// One of `live`, `gone` (expired after its host went offline), `decommissioned`, `denied` (by
+    /// the policy) and `unreadable`.
     pub state: String,
     /// Details about the state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// The revision of its last change.
+    /// The store revision of the last change.
     pub revision: i64,
     /// The time of the last change, in seconds since 1970 by the clock of its host. `None` if the
     /// record contains no time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
-    /// Its size in the store.
+    /// The size of the record in the store, in bytes.
     pub bytes: usize,
-    /// Whether the store verified who wrote it.
+    /// Whether etcd authentication verified the writer of the record.
     pub proved: bool,
-    /// Its labels.
+    /// The export's labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The names of the fields that are sealed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sealed: Vec<String>,
-    /// Its fields, if the request asked for them.
+    /// The export's fields, if the request asked for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Map<String, Json>>,
 }
@@ -65,11 +66,11 @@ pub struct Row {
 /// The data in the store, one snapshot for each prefix.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSite {
-    /// The records, or a part of them.
+    /// The export records, possibly of one channel or kind only.
     pub records: Snapshot,
-    /// All publishers.
+    /// The publisher records of all hosts.
     pub publishers: Snapshot,
-    /// All presences.
+    /// The presence records of all hosts.
     pub presences: Snapshot,
     /// The operators' records about hosts.
     pub hosts: Snapshot,
@@ -77,7 +78,7 @@ pub struct StoredSite {
     pub policy: Snapshot,
     /// The public keys of all hosts, used for sealing.
     pub keys: Snapshot,
-    /// The store has verified the writer of each record since this revision.
+    /// From this store revision on, etcd authentication has verified the writer of each record.
     pub proved: Option<i64>,
 }
 
@@ -259,7 +260,7 @@ fn tested(key: &str, test: &LabelTest) -> String {
     }
 }
 
-/// A matcher as one word.
+/// Formats a matcher in short form, for example `web|db`.
 fn matched(matcher: &Matcher) -> String {
     match matcher {
         Matcher::Is(text) | Matcher::Glob(text) => text.clone(),

@@ -1,5 +1,5 @@
-//! Requests about the site, which an agent receives on its socket, and the answers to them. New
-//! versions only add fields.
+//! Requests about hosts, exports and the export policy, which an agent receives on its socket, and
+//! the answers to them. New versions only add fields.
 
 pub mod document;
 pub mod health;
@@ -22,16 +22,16 @@ pub enum Request {
     Hosts,
     /// Changes the labels of a host.
     Label {
-        /// Its name.
+        /// The name of the host.
         host: String,
         /// Labels to set.
         set: BTreeMap<String, String>,
         /// Labels to remove.
         unset: Vec<String>,
     },
-    /// Withdraws the exports of a host for good.
+    /// Takes a host out of service, so that its exports are ignored.
     Decommission {
-        /// Its name.
+        /// The name of the host.
         host: String,
         /// Whether to undo the decommissioning instead.
         undo: bool,
@@ -56,14 +56,14 @@ pub enum Request {
     },
     /// Locks a host out: decommissions it and revokes its certificates.
     Expel {
-        /// Its name.
+        /// The name of the host.
         host: String,
     },
     /// Shows or changes etcd authentication.
     Auth(AuthVerb),
-    /// Removes records of hosts that have gone.
+    /// Removes records of hosts that are offline.
     Purge {
-        /// Only records of this host. `None` means all hosts that have gone.
+        /// Only records of this host. `None` means all hosts that are offline.
         from: Option<String>,
         /// Only lists the records that would be removed.
         dry: bool,
@@ -85,7 +85,7 @@ pub enum Answer {
     Exports(Listing),
     /// The state of etcd authentication.
     Auth(AuthRow),
-    /// The records that were removed, or would be.
+    /// The records that were removed, or that a dry run found.
     Purged(Listing),
     /// The request succeeded. The text is one sentence.
     Said(String),
@@ -98,24 +98,24 @@ pub enum Answer {
 /// The properties of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HostRow {
-    /// Its name.
+    /// The name of the host.
     pub host: String,
-    /// Whether it publishes now.
+    /// Whether the host has a presence record, which means that it is online.
     pub present: bool,
-    /// Whether its exports were withdrawn for good.
+    /// Whether an operator has taken the host out of service.
     pub decommissioned: bool,
-    /// Whether fields can be sealed for it.
+    /// Whether the host has published a public key, so that fields can be encrypted for it.
     pub sealable: bool,
-    /// The labels that an operator gave it.
+    /// The labels that an operator has set on the host.
     pub labels: BTreeMap<String, String>,
-    /// The number of its records in the store.
+    /// The number of the host's export records in the store.
     pub exports: usize,
 }
 
 /// The policy as the store holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PolicyView {
-    /// The revision of its last change; 0 when there is none.
+    /// The store revision of the policy's last change, or 0 if there is no policy.
     pub revision: i64,
     /// The policy in the format of the store, or `None` if there is none.
     pub policy: Option<Json>,
@@ -137,9 +137,9 @@ pub enum AuthVerb {
     },
     /// Disables authentication.
     Disable,
-    /// Revokes the certificates of a deployer.
+    /// Revokes the certificates of a machine that deploys without an agent.
     Revoke {
-        /// Its name.
+        /// The name of the machine.
         name: String,
     },
 }
@@ -147,13 +147,13 @@ pub enum AuthVerb {
 /// The state of etcd authentication.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AuthRow {
-    /// Whether it is enabled.
+    /// Whether authentication is enabled.
     pub on: bool,
-    /// The host whose agent enabled it.
+    /// The host whose agent enabled authentication.
     pub by: Option<String>,
-    /// When it was enabled, in seconds since 1970.
+    /// When authentication was enabled, in seconds since 1970.
     pub at: Option<u64>,
-    /// The store has verified the writer of each record since this revision.
+    /// From this store revision on, etcd authentication has verified the writer of each record.
     pub proved: Option<i64>,
     /// The etcd users, if the answering host may list them.
     pub users: Vec<String>,
@@ -168,11 +168,11 @@ pub struct AuthRow {
     pub certificate: Vec<String>,
 }
 
-/// Records of a site.
+/// A list of export records.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Listing {
     /// The revision of the store at which the records were read.
     pub revision: i64,
-    /// Sorted by host, kind and name.
+    /// The records, sorted by host, kind and name.
     pub rows: Vec<Row>,
 }

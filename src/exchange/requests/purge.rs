@@ -12,7 +12,7 @@ use crate::exchange::records::{keys, record};
 use crate::ident::HostName;
 use crate::store::{Compare, Entry, Op};
 
-/// The digests of the bodies that `host` still needs after the records with the keys `gone` are
+/// The digests of the bodies that `host` still needs after the records listed in `gone` are
 /// removed.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
@@ -21,7 +21,7 @@ pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTr
         .collect()
 }
 
-/// The records of `host` except those with the keys `gone`.
+/// The records of `host` except those listed in `gone`.
 fn left<'a>(
     parts: &'a StoredSite,
     host: &'a HostName,
@@ -34,9 +34,9 @@ fn left<'a>(
     })
 }
 
-/// The new publisher record of `host` after the records with the keys `gone` are removed. Write it
-/// together with the last removal, if nobody has changed it in the meantime. Returns `None` for
-/// older agents, which publish no checksums.
+/// The new publisher record of `host` after the records listed in `gone` are removed. Commit the
+/// returned operation together with the last removal. The returned condition checks that the
+/// publisher record is unchanged. Returns `None` for older agents, which publish no checksums.
 pub fn closing(
     parts: &StoredSite,
     host: &HostName,

@@ -33,7 +33,7 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// Adds the fields to a record, if this host needs and has them.
+    /// Fills in a record's fields from its body, if this host needs the body and has fetched it.
     pub(super) fn read(&self, mut known: StoredRecord) -> StoredRecord {
         let Some(body) = &known.body else { return known };
         let wanted = self.wanting.as_ref().is_some_and(|wanting| (wanting.0)(&known.export));

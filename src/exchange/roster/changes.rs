@@ -1,21 +1,21 @@
-//! Records where a published list of live exports is out of date. One change among ten thousand
-//! exports then does not require a new list.
+//! Tracks which entries in the shared list of live exports are out of date. This avoids rebuilding
+//! a long list when one export changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::exchange::{Address, Export, Exports};
 
-/// With this many changes or more, the whole list is rebuilt.
+/// With more than this many changes, the whole list is rebuilt.
 const MANY: usize = 64;
 
 /// The places where the list may be out of date.
 #[derive(Debug, Default)]
 pub(super) enum ListChanges {
-    /// Unknown, so the list is built again.
+    /// Any entry may be out of date, so the list is rebuilt.
     #[default]
     Anywhere,
-    /// At these addresses.
+    /// Only the entries with these addresses may be out of date.
     At(BTreeSet<Address>),
 }
 

@@ -1,5 +1,5 @@
-//! The records of one host with the last complete set of its exports, and a summary of all hosts.
-//! New records replace a set only when they are complete.
+//! Tracks the records of each exporting host, and a summary of all hosts. A host's previous exports
+//! stay in use until all records of its new set have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +20,9 @@ pub(super) struct StoredRecord {
     pub(super) life: Life,
     pub(super) generation: u64,
     pub(super) digest: Option<String>,
-    /// The body that contains its fields, if they are not in the record.
+    /// The body that contains the export's fields, if they are not in the record.
     pub(super) body: Option<Body>,
-    /// The names of the sealed fields and the hosts that can open them.
+    /// The names of the sealed fields and the hosts that can decrypt them.
     pub(super) seal: Option<Seal>,
     /// Whether this host needs the fields and has not fetched them yet.
     pub(super) waits: bool,
@@ -49,7 +49,7 @@ pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
     /// The records whose fields are in a body.
     pub(super) apart: BTreeSet<Address>,
-    /// The number of records that wait for their fields.
+    /// The number of records whose body still has to be fetched.
     waiting: usize,
     totals: BTreeMap<String, Total>,
     /// The number of records in each generation.
@@ -60,8 +60,8 @@ pub(super) struct Host {
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
-    /// The durations for which the host keeps exports alive after it has stopped, with their
-    /// leases.
+    /// The lease for each export lifetime. A lifetime is the number of seconds for which exports
+    /// stay live after the host has stopped.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether an operator has set anything for this host.
     pub(super) informed: bool,
@@ -69,11 +69,13 @@ pub(super) struct Host {
     /// Whether the host's records are accepted even if they are incomplete. This ends when a record
     /// changes.
     pub(super) accepted: bool,
-    /// Whether its records match the checksums of its publisher, in all topics that are followed.
+    /// Whether the host's records match the checksums in its publisher record, in all topics that
+    /// this agent watches.
     pub(super) whole: bool,
-    /// The conditions that last decided which exports of the complete set are live.
+    /// The host's session, lifetimes and decommissioning state when its live exports were last
+    /// computed.
     shown: Shown,
-    /// The contribution of this host that the checksum over all hosts currently includes.
+    /// The value that was last added for this host to the checksum over all hosts.
     pub(super) counted: Option<Sum>,
 }
 
@@ -166,7 +168,8 @@ impl Host {
         affected
     }
 
-    /// Whether the records match the checksums of the publisher, in all topics that are followed.
+    /// Whether the records match the checksums in the publisher record, in all topics that this
+    /// agent watches.
     fn is_complete(&self, followed: Option<&BTreeSet<ExportTopic>>) -> bool {
         if self.accepted {
             return true;
@@ -271,7 +274,7 @@ pub(super) struct Summary {
     pub(super) open: BTreeSet<HostName>,
     /// The hosts that have records with their fields in a body.
     pub(super) apart: BTreeSet<HostName>,
-    /// The sum over the sets of all hosts.
+    /// The checksum over the exports of all hosts.
     pub(super) said: Sum,
 }
 

@@ -1,5 +1,5 @@
-//! Finds the exports that the rules of a host may select, so that the host follows no others. If
-//! the decision depends on large fields, the host fetches them.
+//! Finds the exports that the rules of a host may select, so that the host watches only those
+//! exports. If a rule's condition depends on large fields, the host fetches these fields.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct Interest {
 }
 
 impl Interest {
-    /// The interest of the host `me` with these rules.
+    /// Keeps the rules that apply on the host `me`.
     pub fn of(rules: &[CollectRule], me: ThisHost) -> Self {
         let here = |rule: &&CollectRule| match rule {
             CollectRule::Legacy { .. } => true,

@@ -2,8 +2,9 @@
 //! depends on the size of the change, not on the number of exports.
 //!
 //! The exports of a host change only as a complete set. The previous set stays until the new
-//! records match the checksums of the publisher, in all topics that are followed. Exports with the
-//! lifetime of a session are live while their host is present with that session.
+//! records match the checksums in the publisher record, in all topics that this agent watches.
+//! Exports with the lifetime `session` are live while the host's presence record names the session
+//! that published them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,14 +29,14 @@ use host::{Host, StoredRecord, Summary};
 
 use self::changes::ListChanges;
 
-/// The presence of a host as the store holds it.
+/// A host's presence record, which shows that the host is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Present {
-    /// Its content, or `None` if it is not in our format.
+    /// The decoded record, or `None` if the format is invalid or unknown.
     pub presence: Option<Presence>,
-    /// The revision of its last change.
+    /// The store revision of the last change.
     pub revision: i64,
-    /// The lease that it is bound to.
+    /// The lease that the record is attached to.
     pub lease: Option<LeaseId>,
 }
 
@@ -49,7 +50,7 @@ pub struct Roster {
     behind: ListChanges,
     summary: Summary,
     bodies: Bodies,
-    /// The topics that are followed; `None` means all.
+    /// The topics that this agent watches; `None` means all.
     followed: Option<BTreeSet<ExportTopic>>,
 }
 
@@ -72,8 +73,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Applies changes in this order. They must cover whole revisions. Returns whether the live
-    /// exports have changed.
+    /// Applies changes in this order. The changes of one store revision must not be split over
+    /// several calls. Returns whether the live exports have changed.
     pub fn apply(&mut self, changes: Vec<Change>) -> bool {
         for change in changes {
             match change {
@@ -84,8 +85,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Follows only these topics from now on. Drops the records of all other topics; a set is
-    /// complete without them. Returns whether the live exports have changed.
+    /// Follows only these topics from now on. Drops the records of all other topics, and no longer
+    /// waits for them. Returns whether the live exports have changed.
     pub fn follow(&mut self, slots: BTreeSet<ExportTopic>) -> bool {
         for (name, host) in &mut self.hosts {
             let gone = |address: &&Address| !slots.contains(&address.slot());
@@ -126,7 +127,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Accepts the records of a host as they are. Returns whether the live exports have changed.
+    /// Accepts the records of a host even if they do not match its checksums. Returns whether the
+    /// live exports have changed.
     pub fn accept(&mut self, name: &HostName) -> bool {
         if let Some(host) = self.hosts.get_mut(name) {
             host.accepted = true;
@@ -196,7 +198,7 @@ impl Roster {
         self.behind.catch_up(exports, &self.live);
     }
 
-    /// The data of `host` in the store: its records and its publisher.
+    /// The data of `host` in the store: its records and its publisher record.
     pub fn own(&self, host: &HostName) -> StoredExports {
         let Some(known) = self.hosts.get(host) else { return StoredExports::default() };
         StoredExports {
@@ -212,7 +214,7 @@ impl Roster {
         }
     }
 
-    /// The topics in which `host` has records, according to its publisher.
+    /// The topics in which `host` has records, according to its publisher record.
     pub fn slots(&self, host: &HostName) -> BTreeSet<ExportTopic> {
         let known = self.hosts.get(host).and_then(|host| host.publisher.as_ref());
         let publisher = known.and_then(|(publisher, _)| publisher.as_ref());
@@ -220,24 +222,25 @@ impl Roster {
         slots.filter_map(|slot| ExportTopic::parse(slot)).collect()
     }
 
-    /// The presence of `host`, if there is one.
+    /// The presence record of `host`, if there is one.
     pub fn present(&self, host: &HostName) -> Option<&Present> {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// The durations for which `host` keeps exports alive after it has gone, with their leases.
+    /// The lease for each export lifetime of `host`. A lifetime is the number of seconds for which
+    /// exports stay live after the host has stopped.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }
 
-    /// The digest of the sets of all hosts, including whether each set is live and complete. It is
-    /// equal on all hosts that have received the same data, regardless of the topics that they
-    /// follow.
+    /// The digest of the export sets of all hosts, including whether each set is live and complete.
+    /// It is equal on all hosts that have received the same data, regardless of the topics that
+    /// they follow.
     pub fn digest(&self) -> String {
         convergence::digest_of_sets(self.summary.said)
     }
 
-    /// Whether the known records of `host` are its complete set.
+    /// Whether all records that `host` has published have arrived.
     pub fn is_complete(&self, host: &HostName) -> bool {
         self.hosts.get(host).is_none_or(|host| host.whole)
     }

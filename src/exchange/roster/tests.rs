@@ -200,7 +200,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
         let (key, values) = &histories[at];
         let Some(value) = values.get(next[at]) else { continue };
         next[at] += 1;
-        // Each key has its own revisions, so that they do not depend on the mix.
+        // Each key has its own revisions, so that they do not depend on how the keys are
+        // interleaved.
         changes.push(match value.clone() {
             Some(value) => {
                 let entry = entry(key.clone(), value, next[at] as i64);
@@ -220,8 +221,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// All live exports except those of hosts without a publisher. A generation of such a host never
-/// becomes complete, so its exports would depend on the history.
+/// All live exports except those of hosts without a publisher record. The set of such a host never
+/// becomes complete, so its live exports depend on the order of the changes.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()

@@ -1,10 +1,10 @@
-//! Fields of an export that only certain hosts can read. The exporting host seals them, and the
-//! collecting hosts open them.
+//! Fields of an export that only certain hosts can read. The exporting host seals (encrypts) them,
+//! and the collecting hosts open (decrypt) them.
 //!
 //! Sealing the same fields for the same keys gives the same bytes, so that an unchanged export is
-//! not written again. A seal is bound to its address and to all other content of its record. It
-//! cannot be opened if it was copied into another record, or if the path in the record was changed.
-//! Nothing is sealed for a host whose key is unknown.
+//! not written again. The ciphertext is bound to the export's address and to the rest of its
+//! record. It cannot be decrypted if it was copied into another record, or if the path in the
+//! record was changed. Nothing is sealed for a host whose key is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ pub fn encode(key: &PublicKey) -> Vec<u8> {
     serde_json::to_vec(&shown).expect("texts and numbers are JSON")
 }
 
-/// Decodes a public key from the store. Returns `None` if it is not in our format.
+/// Decodes a public key from the store. Returns `None` if the format is invalid or unknown.
 pub fn decode(bytes: &[u8]) -> Option<PublicKey> {
     let shown: Shown = serde_json::from_slice(bytes).ok()?;
     (shown.v == VERSION).then(|| PublicKey::parse(&shown.key)).flatten()
@@ -104,16 +104,18 @@ impl Keys {
 pub struct Sealer<'a> {
     /// The exporting host.
     pub host: &'a HostName,
-    /// Its private key.
+    /// The private key of the exporting host.
     pub key: &'a PrivateKey,
     /// The public keys of the other hosts.
     pub keys: &'a Keys,
-    /// The revision since which the store verifies who writes.
+    /// From this store revision on, etcd has authenticated all writers. Older public keys are
+    /// ignored.
     pub since: Option<i64>,
 }
 
 impl Sealer<'_> {
-    /// Seals the fields of an export that need it. If this fails, the result contains the reason.
+    /// Encrypts the fields that the export lists in `seal`. If this fails, the result contains the
+    /// reason.
     pub fn seal(&self, export: &WantedExport) -> WantedExport {
         match &export.sealing {
             Sealing::Wanted(names) => self.sealed(export, names).unwrap_or_else(|why| {
@@ -147,7 +149,8 @@ impl Sealer<'_> {
         Ok(sealed)
     }
 
-    /// A host knows its own key even before it has published it.
+    /// Returns the public key of `host`. The exporting host's own key is available even before it
+    /// is published.
     fn key_of(&self, host: &HostName) -> Option<PublicKey> {
         match host == self.host {
             true => Some(self.key.public()),
@@ -157,7 +160,9 @@ impl Sealer<'_> {
 
     fn recipients(&self, to: &HostSelector) -> Result<BTreeMap<String, PublicKey>, String> {
         let HostSelector::Names(names) = to else {
-            return Err("cannot encrypt it for labels; name the hosts in `to`".to_owned());
+            return Err(
+                "cannot encrypt for hosts selected by label; list host names in `to`".to_owned()
+            );
         };
         let (mut found, mut missing) = (BTreeMap::new(), BTreeSet::new());
         for name in names {
@@ -170,7 +175,10 @@ impl Sealer<'_> {
         let missing: Vec<String> = missing.into_iter().collect();
         match (missing.len(), found.len()) {
             (0, 1..=HOSTS_MAX) => Ok(found),
-            (0, hosts) => Err(format!("`to` names {hosts} hosts; name 1 to {HOSTS_MAX}")),
+            (0, hosts) => Err(format!(
+                "`to` names {hosts} hosts; encryption needs 1 to \
+             {HOSTS_MAX}"
+            )),
             (1, _) => {
                 let host = &missing[0];
                 Err(format!("{host} has no public key yet; not published until it has one"))
@@ -190,7 +198,7 @@ fn without(export: &WantedExport, names: &BTreeSet<String>) -> WantedExport {
     open
 }
 
-/// The context that the seal of an export is bound to.
+/// The data that the ciphertext is bound to: the export's address and its unencrypted content.
 fn context(address: &Address, open: &WantedExport, names: &BTreeSet<String>) -> Vec<u8> {
     bound(address, &open.fields, names, About { labels: &open.labels, to: &open.to, seal: None })
 }
@@ -242,7 +250,7 @@ pub fn open(
     let Some(secret) = secret else {
         return Err((
             ReasonCode::Xc07,
-            "the encrypted fields are not those that the record names; not applied".to_owned(),
+            "the encrypted fields differ from the list in the record; not applied".to_owned(),
         ));
     };
     let mut all = sealed.open.clone();

@@ -87,7 +87,7 @@ fn collect(me: &ThisHost, export: Export, rule: &str) -> Collection {
 
 const RULE: &str = "{rule: r, kind: file, within: /}";
 
-/// The only message, if the export is not applied.
+/// Asserts that the export is not applied, and returns the message with the reason.
 fn refused(me: &ThisHost, export: Export) -> String {
     let collection = collect(me, export, RULE);
     assert!(collection.resources.is_empty());
@@ -163,13 +163,13 @@ fn sealed_export_is_ignored_without_matching_key() {
         waits(&["lb*"]),
         format!("{lead}lb* has no public key yet; not published until it has one")
     );
-    assert_eq!(waits(&[]), format!("{lead}`to` names 0 hosts; name 1 to 64"));
+    assert_eq!(waits(&[]), format!("{lead}`to` names 0 hosts; encryption needs 1 to 64"));
     let (from, key, keys) = (host("web1"), key(9), keys());
     let since = Sealer { host: &from, key: &key, keys: &keys, since: Some(6) };
     let Sealing::Waits(why) = since.seal(&wanted(&["lb1"])).sealing else { panic!("sealed") };
     assert!(
         why.contains("lb1 has no public key yet"),
-        "anybody could have written the older one: {why}"
+        "anybody could have written a key from before authentication: {why}"
     );
 }
 
@@ -214,11 +214,11 @@ fn forged(names: &[&str], plain: &[u8]) -> Export {
 #[test]
 fn reason_for_bad_sealed_value_does_not_quote_it() {
     for (names, plain, wanted) in [
-        (&["content"][..], &b"secret garbage"[..], "are not those that the record names"),
-        (&["content"], b"", "are not those that the record names"),
-        (&["content"], b"[1]", "are not those that the record names"),
-        (&["content"], b"{\"content\":1.5}", "are not those that the record names"),
-        (&["content"], b"{\"mode\":\"4755\"}", "are not those that the record names"),
+        (&["content"][..], &b"secret garbage"[..], "differ from the list in the record"),
+        (&["content"], b"", "differ from the list in the record"),
+        (&["content"], b"[1]", "differ from the list in the record"),
+        (&["content"], b"{\"content\":1.5}", "differ from the list in the record"),
+        (&["content"], b"{\"mode\":\"4755\"}", "differ from the list in the record"),
         (&["content"], b"{\"content\":[\"secret\"]}", "field content must be text, not a list"),
         (&["mode"], b"{\"mode\":\"4755\"}", "field mode cannot be encrypted"),
         (&["colour"], b"{\"colour\":\"secret\"}", "field colour cannot be encrypted"),

@@ -11,7 +11,7 @@ use crate::exchange::{HostInfo, Policy};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::{Change, Entry, PREFIX, Snapshot};
 
-/// The highest length of a label's key or value, in bytes.
+/// The maximum length of a label's key or value, in bytes.
 pub const LABEL_MAX: usize = 128;
 /// How many labels a host may have.
 pub const LABELS_MAX: usize = 64;
@@ -38,13 +38,14 @@ pub fn host_of(key: &str) -> Option<HostName> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
     v: u64,
-    /// Its labels.
+    /// The host's labels.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Whether its exports are withdrawn for good, regardless of what it publishes.
+    /// Whether the host is out of service. Its exports are then ignored, even if it still publishes
+    /// them.
     #[serde(default, skip_serializing_if = "is_false")]
     pub decommissioned: bool,
-    /// Data from newer versions, which is preserved.
+    /// Unknown keys from newer versions of quorate. They are kept when the record is rewritten.
     #[serde(flatten)]
     rest: BTreeMap<String, Json>,
 }
@@ -66,7 +67,7 @@ impl HostRecord {
         serde_json::to_vec(self).expect("maps have text keys and writing to memory cannot fail")
     }
 
-    /// Decodes a record. Returns `None` if it is not in our format.
+    /// Decodes a record. Returns `None` if the format is invalid or unknown.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok().filter(|record: &Self| record.v == VERSION)
     }
@@ -113,7 +114,7 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The settings of operators for a site, as far as they are known.
+/// The cluster-wide settings that operators make, as far as they are known.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Site {
     /// Whether all settings were read at least once. Before that, this host neither collects nor
@@ -123,7 +124,8 @@ pub struct Site {
     pub policy: Policy,
     /// The properties of hosts.
     pub hosts: BTreeMap<HostName, HostInfo>,
-    /// The revision since which the store verifies who writes, if it does.
+    /// From this store revision on, etcd has authenticated all writers. `None` if authentication is
+    /// off.
     pub proved: Option<i64>,
 }
 
@@ -153,8 +155,8 @@ pub struct SiteRecords {
     policy: bool,
 }
 
-/// A copy of the site records on disk, for a start without the store. Each record has a key, a
-/// value and a revision.
+/// A copy of the site records on disk, so that the agent can start while the store is unreachable.
+/// Each record has a key, a value and a revision.
 #[derive(Serialize, Deserialize)]
 struct CachedSite {
     v: u64,
@@ -162,7 +164,8 @@ struct CachedSite {
 }
 
 impl SiteRecords {
-    /// Encodes the records for a start without the store, if all of them were read.
+    /// Encodes the records for the copy on disk. Returns `None` until all of them have been read
+    /// from the store.
     pub fn keep(&self) -> Option<Vec<u8>> {
         if !(self.hosts && self.policy) {
             return None;

@@ -1,4 +1,4 @@
-//! The settings of operators for a site: labels of hosts, and the export policy.
+//! The cluster-wide settings that operators make: labels of hosts, and the export policy.
 
 pub mod hosts;
 pub mod policy;

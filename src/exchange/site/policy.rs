@@ -1,5 +1,6 @@
 //! The export policy of a site, which decides what each host may export. Exporting and collecting
-//! hosts both check it. While it cannot be read, nothing new is allowed and nothing is withdrawn.
+//! hosts both check it. While the policy cannot be read, hosts collect no new exports and keep
+//! their existing ones.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::spec::HostSelector;
 pub use crate::spec::rule::PolicyRule;
 use crate::store::PREFIX;
 
-/// The highest number of rules in a policy. Each export is checked against all of them.
+/// The maximum number of rules in a policy. Each export is checked against all of them.
 pub const RULES_MAX: usize = 256;
 /// The format version of the policy in the store.
 const VERSION: u64 = 1;
@@ -21,10 +22,10 @@ const VERSION: u64 = 1;
 /// The export policy of a site.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Policy {
-    /// There is no policy. Every host may export everything except powerful kinds.
+    /// There is no policy. Every host may export everything except powerful kinds such as `exec`.
     #[default]
     Absent,
-    /// The policy cannot be read or is not valid, for this reason.
+    /// The policy cannot be read or is not valid. The text gives the reason.
     Unreadable(String),
     /// The first rule that applies decides.
     Rules(Vec<PolicyRule>),
@@ -33,11 +34,11 @@ pub enum Policy {
 /// The decision of the policy about one export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
-    /// The rule with this number, counted from 1, allows it.
+    /// The rule with this number, counted from 1, allows the export.
     Allowed(usize),
-    /// The rule with this number denies it.
+    /// The rule with this number denies the export.
     Denied(usize),
-    /// No rule applies to it.
+    /// No rule matches the export.
     Silent,
 }
 

@@ -1,5 +1,6 @@
-//! The kinds that a host may export to each channel, regardless of names. etcd authentication uses
-//! this to set permissions. Powerful kinds need a rule of the policy.
+//! The kinds that a host may export to each channel, regardless of names. The etcd permissions of
+//! each host are derived from this list. Powerful kinds such as `exec` need an `allow` rule in the
+//! policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

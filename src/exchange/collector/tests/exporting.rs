@@ -1,5 +1,5 @@
-//! Tests the exporting side: the exports of a file, their hosts, and the hosts that may collect
-//! them.
+//! Tests the exporting side: which exports a graph file publishes on each host, and which hosts may
+//! collect them.
 
 use super::*;
 use crate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};

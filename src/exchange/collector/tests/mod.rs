@@ -75,7 +75,7 @@ fn file(from: &str, name: &str, path: &str) -> Export {
     export(from, &format!("file[{name}]"), &[], &[("path", path)])
 }
 
-/// The input of a test: one site.
+/// The input of a test: exports, rules and site settings.
 struct Try {
     exports: Vec<Export>,
     program: Arc<Program>,
@@ -86,7 +86,7 @@ struct Try {
     proved: Option<i64>,
 }
 
-/// Reads a valid graph file in which `rest` follows the name of the graph.
+/// Parses a graph file that consists of `graph: site` and `rest`. Panics if the file is invalid.
 fn program(rest: &str) -> Program {
     let (program, found) = yaml::parse(&format!("graph: site\n{rest}"));
     program.unwrap_or_else(|| panic!("{rest}: {found:?}"))

@@ -1,5 +1,5 @@
-//! A second, independent model of the paths in mgmt's rules. For thousands of random exports and
-//! rules, the model and the collector must give the same result.
+//! A second, independent model of how mgmt's collect rules compute paths. For thousands of random
+//! exports and rules, the model and the collector must give the same result.
 
 use std::collections::BTreeMap;
 
@@ -36,14 +36,15 @@ fn clean(path: &str) -> String {
     }
 }
 
-/// b(p): the last element of the clean path, with the final slash of the path. Empty for the root.
+/// The base name of the normalised path, plus a trailing slash if `path` has one. The root has an
+/// empty base name.
 fn b(path: &str) -> String {
     let clean = clean(path);
     let last = clean.rsplit('/').next().unwrap_or_default();
     format!("{last}{}", if path.ends_with('/') { "/" } else { "" })
 }
 
-/// The path of the file in mgmt, or `None` if it leaves its directory.
+/// The path that mgmt gives the collected file, or `None` if it is outside the `pattern` directory.
 fn model(
     name: &str,
     path: Option<&str>,
@@ -57,14 +58,14 @@ fn model(
             Some(base) => {
                 let clean = clean(p);
                 let dir = clean.rfind('/').map_or("", |at| &clean[..=at]);
-                // d(p) is empty for the root.
+                // The root has no parent directory, so only the base name remains.
                 if clean == "/" { base.to_owned() } else { format!("{dir}{base}") }
             }
         });
     };
     let full = format!("{pattern}{}", base.map_or_else(|| b(p), str::to_owned));
     let rest = &full[pattern.len()..];
-    // The directory itself must stay a directory.
+    // Reject `.`, because a file must not replace the `pattern` directory.
     (rest != "." && !rest.split('/').any(|part| part == "..")).then_some(full)
 }
 

@@ -88,7 +88,7 @@ fn too_few_exports_keep_last_set() {
         ["XC08 rule r: found 1 export, expected at least 2; keeping the last 2"]
     );
     site.exports.push(lost);
-    assert_eq!(site.run(), good, "recovery clears it");
+    assert_eq!(site.run(), good, "the message ends when the export returns");
     site.previous.clear();
     site.exports.pop();
     let none = site.run();

@@ -27,7 +27,8 @@ impl Agent {
         }
     }
 
-    /// Replaces the exports. Exports with the same name and path stay the same records.
+    /// Replaces the exports. Exports with the same name and path keep their `Arc`, so that the
+    /// collector sees them as unchanged.
     fn hears(&mut self, files: &[(&str, &str)]) {
         let one = |(name, path): &(&str, &str)| {
             let new = file("web1", name, path);
@@ -165,9 +166,9 @@ fn withdrawn_file_is_removed_once() {
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
     assert_eq!(state(&found, "a").as_deref(), Some("absent"));
     assert_eq!(places(&found)[0].1, "/srv/a");
-    assert_eq!(agent.at(2).resources, found.resources, "until it is done");
+    assert_eq!(agent.at(2).resources, found.resources, "the removal stays until it has run");
     agent.removes();
-    assert_eq!(ids(&agent.at(3)), ["file[b]"], "and once");
+    assert_eq!(ids(&agent.at(3)), ["file[b]"], "the removal runs only once");
     agent.hears(&[]);
     agent.at(4);
     agent.hears(&[("b", "/srv/b")]);
@@ -204,7 +205,7 @@ fn held_export_is_not_removed() {
     assert!(held.messages[0].starts_with("XC05 file[x-a]"), "{:?}", held.messages);
     assert_eq!(held.resources, good.resources, "the resource is unchanged");
     site.exports[0].content = Content::Broken("torn".to_owned());
-    assert_eq!(site.run().resources, good.resources, "though its name here is unknown");
+    assert_eq!(site.run().resources, good.resources, "a broken export keeps its renamed resource");
     site.exports.clear();
     assert!(site.run().resources[0].gone);
 }
@@ -253,7 +254,7 @@ fn nothing_is_removed_while_exports_are_incomplete() {
     assert_eq!(agent.at(3).resources, removed, "a started removal continues");
 }
 
-/// A rule that removes lines, and gives them other names than the exported ones.
+/// A site whose rule collects `line` resources, renames them and has `gone: remove`.
 fn lines() -> Try {
     let line = export("web1", "line[a]", &[], &[("file", "/etc/motd"), ("content", "x")]);
     let rule = "collect:\n- {rule: r, kind: line, within: /etc/, where: {host: web1}, gone: \
@@ -358,7 +359,7 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     assert_eq!(found.messages, [held]);
 }
 
-/// A new agent on the same host, after this one was killed.
+/// Simulates that `agent` is killed and started again with this rule.
 fn restarted(agent: &Agent, rule: &str) -> Agent {
     let kept = write_removals(&agent.last.pending_removals);
     let collector = Collector::new(read_removals(&kept).unwrap());
@@ -422,7 +423,7 @@ fn earlier_runs_resource_stays_if_nobody_wants_it_removed() {
 
 #[test]
 fn own_exports_and_sealed_fields_are_not_kept_on_disk() {
-    assert_eq!(lines().run().pending_removals, [], "the opposite of a line holds the line");
+    assert_eq!(lines().run().pending_removals, [], "the inverse would reveal the line");
     let mut agent = Agent::new(REMOVES);
     agent.hears(&[("a", "/srv/a")]);
     let pending = agent.at(0).pending_removals;
@@ -450,7 +451,7 @@ fn edited_file_ends_every_wait_at_once() {
     let found = agent.at(2);
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
     assert_eq!((found.is_waiting, found.next_look), (false, None));
-    // A change of the site has the same effect.
+    // A change of the site settings also ends the wait.
     agent.hears(&[("a", "/a")]);
     assert_eq!(ids(&agent.at(3)), ["file[a]", "file[b]"], "the rule waits");
     agent.site.hosts.insert(host("web9"), HostInfo::default());
@@ -471,7 +472,7 @@ fn sudden_drop_is_held_through_edit_if_rule_takes_the_same() {
         (found.resources.len(), agent.next())
     };
     let other = "resources: {noop: [{name: n}]}\n";
-    assert_eq!(taken(HELD, other), (3, Some(61_000)), "for as long as before");
+    assert_eq!(taken(HELD, other), (3, Some(61_000)), "the deadline is unchanged");
     let sets = "rule: r, set: {mode: \"0600\"}, expect: {max_drop: 50%, hold: 1m}";
     assert_eq!(taken(sets, ""), (3, Some(61_000)), "same selection, different resources");
     let asks = "rule: r, where: {name: \"*\"}, expect: {max_drop: 50%, hold: 1m}";

@@ -1,4 +1,4 @@
-//! Tests consents, paths that leave their directory, and the policy.
+//! Tests `allow` lists, paths that leave their directory, and the policy.
 
 use super::*;
 use crate::spec::FullRule;
@@ -76,7 +76,8 @@ fn powerful_kind_needs_authenticated_exporter() {
         channels: all(),
     }]);
     assert_eq!(ids(&site.run()), ["exec[x]"]);
-    // The store verifies writers since the revision `proved`. The export was written at revision 1.
+    // Exports count as authenticated from the revision `proved` on. The export was written at
+    // revision 1.
     site.hosts.clear();
     for (proved, wanted) in [(None, 0), (Some(2), 0), (Some(1), 1)] {
         site.proved = proved;
@@ -168,7 +169,7 @@ fn unchecked_rule_consents_to_nothing() {
     let mut site = site(vec![exec(), file("web1", "a", "/etc/a")], "");
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule.clone()))];
     let wanted = [
-        "XC04 file[a] from web1: the rule sets no directory for it; add `within`; \
+        "XC04 file[a] from web1: the rule has no target directory; add `within`; \
          not applied, rule r",
         "XC06 exec[x] from deploy1: exec needs allow: [power]; not applied, rule r",
     ];
@@ -240,7 +241,7 @@ fn frozen_resource_outside_edited_rule_is_dropped() {
     let mut site = super::site(vec![file("web1", "a", "/etc/a")], &rule("/"));
     site.previous = site.run().resources;
     site.exports.clear();
-    assert_eq!(ids(&site.run()), ["file[a]"], "it froze");
+    assert_eq!(ids(&site.run()), ["file[a]"], "the resource is frozen");
     site.program = Arc::new(program(&rule("/srv/")));
     assert_eq!(ids(&site.run()), [""; 0], "the rule no longer allows this path");
     let unnamed = rule("/").replace("rule: r, ", "");

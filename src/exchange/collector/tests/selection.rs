@@ -161,7 +161,7 @@ fn export_for_absent_host_is_collected_by_nobody() {
 #[test]
 fn rule_selects_exporters_by_host_labels() {
     let mut site = files(roles(), &["where: {host_labels: {site: a}}"]);
-    assert_eq!(names(&site.run()), Vec::<&str>::new(), "they cause no message");
+    assert_eq!(names(&site.run()), Vec::<&str>::new(), "no host has the label yet");
     let labels = BTreeMap::from([("site".to_owned(), "a".to_owned())]);
     site.hosts.insert(host("db1"), HostInfo { labels, ..HostInfo::default() });
     assert_eq!(names(&site.run()), ["b"]);

@@ -1,10 +1,11 @@
 //! Plans the transactions that bring the exports of this host in the store up to date. If nothing
 //! differs, there are no transactions. Records of other hosts are never changed.
 //!
-//! A set that fits into one transaction is written at once. A larger set is written under a new
-//! generation, which collecting hosts accept only after the last transaction. Fields that do not
-//! fit into a record are written first, as a separate body in pieces. A body is removed when no
-//! record refers to it any more.
+//! If all changes fit into one transaction, they are written at once. Otherwise, the records are
+//! written in several transactions with a new generation number. Collecting hosts accept that
+//! generation only after the last transaction. Fields that do not fit into a record are written
+//! first, as a "body" that is split over several keys. A body is removed when no record refers to
+//! it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,33 +20,34 @@ use crate::ident::{HostName, NAME_BYTES_MAX};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Compare, Op, Txn};
 
-/// The highest number of operations in one transaction. etcd allows 128, and the publisher record
+/// The maximum number of operations in one transaction. etcd allows 128, and the publisher record
 /// and the presence record need one each.
 pub const OPS_MAX: usize = 126;
-/// The highest number of bytes in keys and values of one transaction. etcd allows 1.5 MiB including
+/// The maximum number of bytes in keys and values of one transaction. etcd allows 1.5 MiB including
 /// all overhead.
 pub const BYTES_MAX: usize = 1 << 20;
 
 /// One record of this host in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRecord {
-    /// Its generation.
+    /// The generation (version number) of the export set with which the record was written.
     pub generation: u64,
-    /// When it expires.
+    /// The lifetime of the export.
     pub life: Life,
-    /// The digest of its content, or `None` if it cannot be read.
+    /// The digest of the record's content, or `None` if the record cannot be read.
     pub digest: Option<String>,
-    /// The digest of the body that contains its fields, if they are not in the record.
+    /// If the fields are too large for the record, the digest of the separate body that holds them.
     pub body: Option<String>,
-    /// The revision of its last change.
+    /// The store revision of the last change.
     pub revision: i64,
     /// Whether some of its fields are sealed.
     pub sealed: bool,
-    /// Whether it must be written again even if its content is right.
+    /// Whether the record must be rewritten even if it is unchanged, because etcd did not
+    /// authenticate its writer.
     pub doubted: bool,
 }
 
-/// The data of this host in the store, regardless of the writer.
+/// The export data that the store has under this host's name, whichever agent wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct StoredExports {
     /// The revision of the publisher record, if there is one.
@@ -54,7 +56,7 @@ pub struct StoredExports {
     pub publisher: Option<Publisher>,
     /// All records, including those of earlier runs and other graphs.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// The pieces of bodies, by the digest of the body.
+    /// The numbers of the stored pieces of each body, by the digest of the body.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
     /// The durations, in seconds, for which exports are kept alive after the host's presence record
     /// has expired.
@@ -79,17 +81,18 @@ impl StoredExports {
 /// The transactions that publish the exports, and the counts of affected records.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PublishPlan {
-    /// Writes bodies. Commit these first.
+    /// The transactions that write bodies (large fields). Commit them first.
     pub bodies: Vec<Txn>,
-    /// Writes the records. Commit these in order. If one of them is not applied, plan again.
+    /// The transactions that write the records. Commit them in order. If one of them is not
+    /// applied, plan again.
     pub txns: Vec<Txn>,
-    /// Removes bodies that no record refers to. Commit these last.
+    /// The transactions that remove unused bodies. Commit them last.
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
     /// How many of the exports stay unchanged because their resource has not succeeded yet.
     pub stays: usize,
-    /// How many records are written, new or changed.
+    /// How many new or changed records are written.
     pub put: usize,
     /// How many records are removed.
     pub deleted: usize,
@@ -97,7 +100,7 @@ pub struct PublishPlan {
     pub messages: Vec<String>,
 }
 
-/// The highest number of bytes that the exports of one host may have, so that one host cannot fill
+/// The maximum number of bytes that the exports of one host may have, so that one host cannot fill
 /// the store.
 pub const HOST_BYTES_MAX: usize = 128 << 20;
 
@@ -185,7 +188,7 @@ fn make_room(total: &mut usize, address: &Address, export: &WantedExport) -> Res
     if *total + bytes > HOST_BYTES_MAX {
         let (id, most) = (address.id(), HOST_BYTES_MAX >> 20);
         return Err(format!(
-            "XE02 {id}: with it, the exports of this host exceed {most} MiB; not published"
+            "XE02 {id}: the exports of this host would exceed {most} MiB; not published"
         ));
     }
     *total += bytes;
@@ -244,7 +247,7 @@ pub(super) struct RecordChanges {
     bodies: Vec<Op>,
     puts: Vec<Op>,
     deletes: Vec<Op>,
-    /// Records that are already right.
+    /// Records that are already up to date.
     kept: Vec<Op>,
 }
 
@@ -274,7 +277,7 @@ impl Writer<'_> {
             to: export.to.clone(),
             seal: export.seal().cloned(),
         };
-        // Skip the encoding if the texts alone are too large for a record.
+        // Skip the encoding if the strings alone are too large for a record.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
             let value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
@@ -301,8 +304,8 @@ impl Writer<'_> {
     }
 
     /// Whether the store already has this record. The record may come from an interrupted
-    /// publication. A record above the current generation is ignored, because no set will ever
-    /// include it.
+    /// publication. A record whose generation is higher than the one being written does not count,
+    /// because collecting hosts would not accept it.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -312,7 +315,7 @@ impl Writer<'_> {
         })
     }
 
-    /// Whether the publisher record is already right.
+    /// Whether the publisher record is already up to date.
     fn is_closed(&self, exports: usize) -> bool {
         match &self.own.publisher {
             None => exports == 0 && self.own.revision.is_none(),
@@ -348,8 +351,8 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// A record without fields that starts the new generation. It replaces a record that will be
-    /// deleted.
+    /// Writes an empty placeholder record, which tells collecting hosts that a new generation has
+    /// begun. `key` belongs to a record that will be deleted anyway.
     fn marker(&self, key: &str) -> Op {
         let kind = match keys::parse(key) {
             Some(keys::Key::Record(address)) => address.kind,
@@ -431,7 +434,8 @@ impl Writer<'_> {
         ops.chunks(OPS_MAX).map(|ops| Txn { when: Vec::new(), then: ops.to_vec() }).collect()
     }
 
-    /// Transactions that write pieces of bodies, which no host reads yet.
+    /// Groups the writes of body pieces into transactions. No host reads these pieces until a
+    /// record refers to them.
     pub(crate) fn alone(&self, mut ops: Vec<Op>, me: &HostName) -> Vec<Txn> {
         // Write each piece only once: two exports may have the same body.
         let mut seen = BTreeSet::new();
@@ -447,7 +451,7 @@ impl Writer<'_> {
     }
 }
 
-/// The number of bytes in all texts of a value.
+/// The number of bytes in all strings of a value.
 fn texts(value: &Value) -> usize {
     match value {
         Value::Str(text) => text.len(),

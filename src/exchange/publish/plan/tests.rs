@@ -168,7 +168,7 @@ fn large_set_is_never_seen_in_part() {
     let plan = model.publish(&many(0..300, "b"), "s", 99);
     assert!(plan.txns.len() > 2);
     let plan = model.publish(&[], "s", 99);
-    assert!(plan.txns.len() > 2, "even when nothing is left to carry the generation");
+    assert!(plan.txns.len() > 2, "withdrawing all exports also takes several transactions");
     assert_eq!(model.seen[4..], [set(&many(0..300, "b")), vec![]]);
 }
 
@@ -252,7 +252,7 @@ fn exports_of_one_host_are_limited_in_size() {
     model.present("s");
     let plan = model.publish(&wanted, "s", 9);
     assert_eq!(plan.exports, HOST_BYTES_MAX / large.len());
-    let want = "XE02 file[f8]: with it, the exports of this host exceed 128 MiB; not published";
+    let want = "XE02 file[f8]: the exports of this host would exceed 128 MiB; not published";
     assert_eq!(plan.messages, [want]);
 }
 
@@ -322,7 +322,8 @@ fn large_fields_are_written_before_their_record() {
     assert_eq!((count(&none.bodies), count(&none.garbage)), (0, 2));
 }
 
-/// The events of three watches for these commits, each in its order: publishers, files, keys.
+/// Splits these commits into the event streams of three watches: publisher records, `file` exports
+/// and `kv` exports.
 fn watch_events(commits: &[Vec<Change>]) -> [Vec<Vec<Change>>; 3] {
     let key = |change: &Change| match change {
         Change::Put(entry) => entry.key.clone(),
@@ -353,7 +354,7 @@ fn waiting_export_keeps_its_stored_record() {
     assert_eq!(shown(&model.roster), set(&[published("a", "1")]));
     let both = [published("a", "1"), published("b", "1")];
     model.publish(&both, "s", 9);
-    // The agent restarts with another value for one of them.
+    // The agent restarts with a new value for the export `b`.
     let plan = model.publish(&[published("a", "1"), awaiting("b", "2")], "s", 9);
     let found = (plan.txns, plan.exports, plan.stays);
     assert_eq!(found, (vec![], 2, 1), "no event for anybody");

@@ -1,5 +1,5 @@
 //! One export as canonical JSON in the store: its fields, the hosts that may collect it, the names
-//! of its sealed fields, and the place of large fields.
+//! of its sealed fields, and a reference to large fields that are stored separately.
 //!
 //! A record that is not exactly in this format is reported and not applied. It is never repaired.
 //! An unknown key also makes a record invalid, because such a key might restrict who may collect
@@ -19,19 +19,20 @@ pub use crate::spec::rule::Lifetime as Life;
 use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
-/// The format version of publishers, presences and plain records. A plain record has no labels, and
-/// every host may collect it. Older agents read only this version, so they never miss a
-/// restriction.
+/// The format version of publisher records, presence records and plain export records. A plain
+/// record has no labels, and every host may collect it. Older agents read only this version, so
+/// they skip restricted records instead of ignoring the restriction.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records with labels, or for certain hosts only.
 const VERSION_WITH_TERMS: u64 = 2;
-/// The format version of records that live for a duration, or whose fields are in a body.
+/// The format version of records whose lifetime is a duration, or whose fields are stored in a
+/// separate [`Body`].
 const VERSION_WITH_MORE: u64 = 3;
 /// The format version of records with sealed fields.
 const VERSION_WITH_SEAL: u64 = 4;
 /// The version of every kind's field table.
 const SCHEMA: u64 = 1;
-/// The longest record, in bytes.
+/// The maximum size of a record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024;
 /// The highest generation. Every JSON reader represents numbers up to this value exactly.
 pub const GENERATION_MAX: u64 = 1 << 53;
@@ -39,41 +40,43 @@ pub const GENERATION_MAX: u64 = 1 << 53;
 /// One export, ready to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The generation of the set that it belongs to.
+    /// The generation (version number) of the export set that the record belongs to.
     pub generation: u64,
-    /// The session that wrote it, and the time; for listings. See [`written_at`].
+    /// The session that wrote the record and the time of writing, which listings show. See
+    /// [`written_at`].
     pub session: String,
-    /// When it expires.
+    /// The lifetime of the export.
     pub life: Life,
-    /// Its fields, including the sealed bytes.
+    /// The export's fields, including the ciphertext of the sealed fields.
     pub fields: Fields,
-    /// Its labels.
+    /// The export's labels.
     pub labels: BTreeMap<String, String>,
-    /// The hosts that may collect it.
+    /// The hosts that may collect the export.
     pub to: HostSelector,
-    /// The names of the sealed fields and the hosts that can open them.
+    /// The names of the sealed fields and the hosts that can decrypt them.
     pub seal: Option<Seal>,
 }
 
 /// A record as read from the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// Its generation, or 0 if it cannot be read.
+    /// The record's generation number, or 0 if it cannot be read.
     pub generation: u64,
     /// When the record expires. A record with an unreadable lifetime expires with the session.
     pub life: Life,
-    /// The digest of its content, or `None` if it cannot be read.
+    /// The digest of the record's content, or `None` if the record cannot be read.
     pub digest: Option<String>,
-    /// Its content.
+    /// The export's fields, or the reason why they cannot be read.
     pub content: Content,
-    /// The body with its fields, if they are not in the record. The content is known only after the
-    /// body was read.
+    /// Refers to the fields if they are stored outside the record. In that case, `content` is known
+    /// only after the body has been fetched.
     pub body: Option<Body>,
-    /// The names of the sealed fields and the hosts that can open them.
+    /// The names of the sealed fields and the hosts that can decrypt them.
     pub seal: Option<Seal>,
-    /// Its labels. Empty if the record cannot be read.
+    /// The export's labels. Empty if the record cannot be read.
     pub labels: BTreeMap<String, String>,
-    /// The hosts that may collect it. If this cannot be read, the whole record is unreadable.
+    /// The hosts that may collect the export. If this cannot be read, the whole record is
+    /// unreadable.
     pub to: HostSelector,
     /// When the record was written, by the clock of its host. `None` if the record contains no
     /// time.
@@ -195,7 +198,8 @@ fn written_at(session: &str) -> Option<u64> {
     session.rsplit_once('@')?.1.parse().ok()
 }
 
-/// Decodes a record of this kind. It never fails: the content describes any mistake.
+/// Decodes a record of this kind. If the record is invalid, the `content` of the result gives the
+/// reason.
 pub fn decode(kind: &str, bytes: &[u8]) -> Decoded {
     if bytes.len() > RECORD_BYTES_MAX {
         let (bytes, most) = (bytes.len(), RECORD_BYTES_MAX);
@@ -334,11 +338,11 @@ fn generation(map: &mut serde_json::Map<String, Json>) -> Result<u64, Content> {
 pub(super) fn text(map: &mut serde_json::Map<String, Json>, key: &str) -> Result<String, Content> {
     match map.remove(key) {
         Some(Json::String(text)) => Ok(text),
-        _ => Err(broken(format!("the record has no text `{key}`"))),
+        _ => Err(broken(format!("the record has no string field `{key}`"))),
     }
 }
 
-/// Fields, or other values by name, from a JSON object.
+/// Converts a JSON object to fields or to another map of values.
 pub(crate) fn values<T>(map: serde_json::Map<String, Json>) -> Result<T, Content>
 where
     T: FromIterator<(String, Value)>,
@@ -351,7 +355,10 @@ fn value(field: &str, json: Json) -> Result<Value, Content> {
         Json::Bool(value) => Value::Bool(value),
         Json::String(text) => Value::Str(text),
         Json::Number(number) => Value::Int(number.as_i64().ok_or_else(|| {
-            broken(format!("field {} has the number {number}, which is not whole", shown(field)))
+            broken(format!(
+                "field {} has the number {number}, which is not a 64-bit integer",
+                shown(field)
+            ))
         })?),
         Json::Array(items) => {
             Value::List(items.into_iter().map(|item| value(field, item)).collect::<Result<_, _>>()?)
@@ -381,11 +388,11 @@ pub fn digest(fields: &Fields) -> String {
 /// The parts of a record besides its fields.
 #[derive(Clone, Copy, Debug)]
 pub struct About<'a> {
-    /// Its labels.
+    /// The export's labels.
     pub labels: &'a BTreeMap<String, String>,
-    /// The hosts that may collect it.
+    /// The hosts that may collect the export.
     pub to: &'a HostSelector,
-    /// The names of the sealed fields and the hosts that can open them.
+    /// The names of the sealed fields and the hosts that can decrypt them.
     pub seal: Option<&'a Seal>,
 }
 
@@ -409,7 +416,8 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The size of one piece of a body, in bytes. Two pieces fit into one transaction.
 pub const CHUNK_BYTES: usize = 500 << 10;
 
-/// Fields that are stored in pieces next to the record.
+/// A reference to fields that are too large for their record. They are stored in pieces under
+/// separate keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Body {
     /// The digest of the whole body: `sha256:` and hexadecimal digits.
@@ -429,7 +437,7 @@ impl Body {
         self.size.saturating_sub(number * CHUNK_BYTES).min(CHUNK_BYTES)
     }
 
-    /// The content of an export whose body this host does not need.
+    /// The placeholder content for an export whose body this host has not fetched.
     pub fn unread(&self) -> Content {
         Content::Unknown(format!("a body of {} bytes that was not fetched", self.size))
     }
@@ -468,22 +476,24 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
     }
 }
 
-/// The field name under which the sealed bytes are stored. No kind has such a field.
+/// The field name under which the ciphertext of all sealed fields is stored. No kind has such a
+/// field.
 pub const SEALED: &str = "(sealed)";
-/// The highest number of hosts that can open a seal. It is the same limit as for hosts in `to`.
+/// The maximum number of hosts that can decrypt one export. It is the same limit as for hosts in
+/// `to`.
 pub const HOSTS_MAX: usize = 64;
-/// The highest number of fields in one seal.
+/// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
 /// The maximum length of one host's entry in the keys of a seal, in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
-/// The names of sealed fields and the hosts that can open them.
+/// The names of sealed fields and the hosts that can decrypt them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seal {
     /// The names of the fields, sorted.
     pub fields: BTreeSet<String>,
-    /// The text with which each host opens the sealed bytes, by host.
+    /// For each recipient host, the key data that it needs to decrypt the fields, in base64.
     pub keys: BTreeMap<String, String>,
 }
 
@@ -492,7 +502,7 @@ pub struct Seal {
 pub struct Sealed {
     /// The fields that every host can read.
     pub open: Fields,
-    /// The names of the sealed fields and the hosts that can open them.
+    /// The names of the sealed fields and the hosts that can decrypt them.
     pub seal: Seal,
     /// The sealed fields, encrypted.
     pub bytes: String,
@@ -510,7 +520,7 @@ impl Seal {
         names.join(", ")
     }
 
-    /// Checks that the seal names fields and hosts, and not too many of them.
+    /// Checks that the seal lists at least one field and one host, and stays within the limits.
     fn check(&self, to: &HostSelector) -> Result<(), Content> {
         let bounds = (1..=FIELDS_MAX).contains(&self.fields.len())
             && (1..=HOSTS_MAX).contains(&self.keys.len())
@@ -528,7 +538,7 @@ impl Seal {
             .ok_or_else(|| broken("the record is encrypted for hosts that are not in `to`"))
     }
 
-    /// The content for these fields, which include the sealed bytes.
+    /// Splits stored fields into the readable fields and the ciphertext.
     pub(in crate::exchange) fn content(&self, mut fields: Fields) -> Content {
         let Some(Value::Str(bytes)) = fields.remove(SEALED) else {
             return broken("the encrypted fields of the record are missing");
@@ -541,7 +551,7 @@ impl Seal {
 }
 
 impl Sealed {
-    /// All fields as they are stored, including the sealed bytes.
+    /// All fields as they are stored, including the ciphertext.
     pub fn fields(&self) -> Fields {
         let mut fields = self.open.clone();
         fields.insert(SEALED, Value::Str(self.bytes.clone()));
@@ -569,7 +579,7 @@ pub fn sealed_to(hosts: usize) -> String {
     }
 }
 
-/// The highest number of patterns that select collecting hosts. Each collecting host compiles all
+/// The maximum number of patterns that select collecting hosts. Each collecting host compiles all
 /// of them.
 const PATTERNS_MAX: usize = 64;
 

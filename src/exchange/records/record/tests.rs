@@ -75,7 +75,7 @@ fn record_with_labels_or_addressees_is_version_2() {
         assert!(matches!(decoded.content, Content::Broken(_)), "{from} -> {into}");
     }
     let without = digest(&sample().fields);
-    assert_ne!(decode("file", text.as_bytes()).digest, Some(without), "terms count as a change");
+    assert_ne!(decode("file", text.as_bytes()).digest, Some(without), "labels and `to` count");
 }
 
 fn edited(edit: impl FnOnce(&mut serde_json::Map<String, Json>)) -> Decoded {
@@ -112,7 +112,7 @@ fn invalid_record_says_why() {
         ("no version", edited(|map| drop(map.insert("v".into(), "1".into())))),
         ("the limit is 65536", decode("file", &vec![b' '; RECORD_BYTES_MAX + 1])),
         ("unknown key `to`", edited(|map| drop(map.insert("to".into(), "h2".into())))),
-        ("no text `session`", edited(|map| drop(map.remove("session")))),
+        ("no string field `session`", edited(|map| drop(map.remove("session")))),
         ("no generation", edited(|map| drop(map.insert("gen".into(), u64::MAX.into())))),
         ("not a valid lifetime", edited(|map| drop(map.insert("life".into(), "10m".into())))),
         ("no fields", edited(|map| drop(map.insert("fields".into(), Json::Null)))),
