@@ -27,7 +27,8 @@ const MODE_MASK: u32 = 0o7777;
 /// The number of bytes compared at a time.
 const CHUNK: usize = 64 << 10;
 
-/// Opens a regular file for reading. Returns `None` if there is no file. The error is a sentence.
+/// Opens a regular file for reading. Returns `None` if there is no file. The error is a message for
+/// the user.
 pub(super) fn open<'a>(at: impl Into<ConfinedPath<'a>>) -> Result<Option<File>, String> {
     let at = at.into();
     let shown = at.path.display();
@@ -36,7 +37,9 @@ pub(super) fn open<'a>(at: impl Into<ConfinedPath<'a>>) -> Result<Option<File>, 
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) if error.raw_os_error() == Some(Errno::ELOOP as i32) => {
-            return Err(format!("{shown} is a symbolic link; name the file that it leads to"));
+            return Err(format!(
+                "{shown} is a symbolic link; use the path of the link's target instead"
+            ));
         }
         Err(error) => return Err(format!("cannot read {shown}: {}", reason(&error))),
     };
@@ -52,8 +55,8 @@ fn open_at(way: &OpenDirectory<'_>) -> io::Result<File> {
 }
 
 /// Replaces the file at `path` with the data that `fill` writes. The new file keeps the owner and
-/// mode of the old one. If there was no old file, the new file gets `mode`. The error is a
-/// sentence.
+/// mode of the old one. If there was no old file, the new file gets `mode`. The error is a message
+/// for the user.
 pub(super) fn replace<'a>(
     at: impl Into<ConfinedPath<'a>>,
     mode: u32,
@@ -78,8 +81,8 @@ pub(super) fn replace_if<'a>(
         let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
         match &old {
             Some(old) => carry(old, &file)?,
-            // The mode must not depend on the agent's umask. The default access list of the
-            // directory still applies.
+            // The mode must not depend on the agent's umask. The default ACL of the directory still
+            // applies.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }
@@ -96,8 +99,8 @@ pub(super) fn replace_if<'a>(
     write().map_err(|error| explain(at.path, &error))
 }
 
-/// The remark for a replaced file that had several hard links: the other links keep the old
-/// content.
+/// The text to append to the outcome if a replaced file had several hard links. `names` is the
+/// number of links.
 pub(super) fn unlinked(names: u64) -> &'static str {
     if names > 1 { " (its other hard links keep the old content)" } else { "" }
 }
@@ -114,7 +117,7 @@ fn keep(old: &fs::Metadata, new: &File) -> io::Result<()> {
     new.set_permissions(Permissions::from_mode(old.mode() & MODE_MASK))
 }
 
-/// Why a file could not be written, with the next step.
+/// The error message for a failed write, with advice on how to fix the cause.
 fn explain(path: &Path, error: &io::Error) -> String {
     let hint = match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => {
@@ -172,8 +175,8 @@ impl Write for Comparison {
 }
 
 /// Writes the file at `path` with `fill`, unless it already has this content. `fill` may be called
-/// twice and must write the same data both times. Only the owner can read a new file, because its
-/// source may be secret.
+/// twice and must write the same data both times. Only the owner can read a new file, because the
+/// content may come from a secret file.
 pub(super) fn converge<'a>(
     at: impl Into<ConfinedPath<'a>>,
     apply: bool,
@@ -205,7 +208,7 @@ pub(super) fn converge<'a>(
     Ok(Outcome::Changed(words))
 }
 
-/// Stops long work on the blocking pool if the run is cancelled.
+/// A writer that fails once the run is cancelled, which stops long work on the blocking pool.
 struct Guarded<'a, W> {
     to: W,
     cancel: &'a CancellationToken,
@@ -232,15 +235,16 @@ pub(super) async fn blocking<T: Send + 'static>(
     done.map_err(|error| format!("the file task ended early: {error}"))?
 }
 
-/// The file in which a resource stores data that must survive a restart. The file is named by a
-/// digest, because resource names may be long and contain any character.
+/// The file in which a resource stores data that must survive a restart. The file name is a digest
+/// of the resource name, because resource names may be long and contain any character.
 pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     let digest = Sha256::digest(id.name().as_bytes());
     let name: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     state_dir.join("kinds").join(id.kind()).join(name)
 }
 
-/// Writes the state file of a resource. Only the agent's user can read it. The error is a sentence.
+/// Writes the state file of a resource. Only the agent's user can read it. The error is a message
+/// for the user.
 pub(super) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if let Some(parent) = path.parent() {
         let mut builder = fs::DirBuilder::new();

@@ -1,5 +1,4 @@
-//! File attributes besides owner and mode: the access list, the security label, and the attributes
-//! that users set.
+//! Copies extended attributes: the access control list (ACL), the SELinux label and `user.*`.
 //!
 //! Rewriting a file fails if its attributes cannot be copied. Otherwise the new file could be
 //! readable by more users than the old one.
@@ -17,17 +16,17 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
 use rustix::fs as sys;
 
-/// The access list. A directory may have a default list for new files in it.
+/// The attribute that holds the ACL. A new file may inherit an ACL from its directory.
 const ACCESS: &[u8] = b"system.posix_acl_access";
 
-/// The label of the security module.
+/// The attribute that holds the SELinux label.
 const LABEL: &[u8] = b"security.selinux";
 
-/// Attributes that users set.
+/// The prefix of user-defined attributes.
 const NOTES: &[u8] = b"user.";
 
-/// Copies the attributes of the regular file with this name, if there is one, to a new file. Only
-/// the owner can use the new file until it gets its mode.
+/// Copies the attributes of `name` to the file `new`, if `name` is a regular file. Only the owner
+/// can access `new` until the caller sets the final mode.
 pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<()> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     match openat(dir, name, flags, Mode::empty()) {
@@ -45,8 +44,7 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
     // The entry in `/proc` refers to exactly the opened inode, regardless of the open mode.
     let [old, inode] = [old, new].map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
     let (theirs, ours) = (names(&old)?, names(&inode)?);
-    // Remove an access list that the new file inherited from its directory, if the old file has
-    // none.
+    // Remove an ACL that the new file inherited from its directory, if the old file has none.
     if ours.iter().any(|name| name == ACCESS) && !theirs.iter().any(|name| name == ACCESS) {
         sys::removexattr(&inode, OsStr::from_bytes(ACCESS))?;
     }
@@ -62,7 +60,7 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
         });
         copied.map_err(|error| refusal(shown, io::Error::from(error)))?;
         if name == ACCESS {
-            // The access list has changed the mode, so restrict the mode again.
+            // Setting the ACL has changed the mode, so restrict the mode again.
             new.set_permissions(Permissions::from_mode(0o600))?;
         }
     }
@@ -110,7 +108,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The access list `u::rw-,u:1000:r--,g::---,m::r--,o::---` in the kernel's format.
+    /// The ACL `u::rw-,u:1000:r--,g::---,m::r--,o::---` in the kernel's format.
     pub(in crate::kind) fn list() -> Vec<u8> {
         let none = u32::MAX;
         let entries =
@@ -124,7 +122,8 @@ pub(super) mod tests {
         bytes
     }
 
-    /// Sets an extended attribute on a file. Returns false if the file system does not support it.
+    /// Sets an extended attribute on a file. Returns false if the file system does not support the
+    /// attribute.
     pub(in crate::kind) fn set(path: &Path, name: &str, value: &[u8]) -> bool {
         sys::setxattr(path, name, value, sys::XattrFlags::empty()).is_ok()
     }

@@ -36,7 +36,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
     }
 }
 
-/// The path leads out of the directory that a rule permits.
+/// The path leads out of the directory that a collect rule permits.
 #[derive(Debug, Error)]
 #[error(
     "XC04: {what} outside {within}/, which the collect rule does not allow; remove the link, or \
@@ -49,7 +49,8 @@ struct Outside {
 }
 
 impl ConfinedPath<'_> {
-    /// Opens a directory on the way to the path, only for access to its entries.
+    /// Opens an ancestor directory of the path with `O_PATH`, to access the entries in that
+    /// directory.
     pub(super) fn directory(&self, directory: &Path) -> io::Result<OwnedFd> {
         let Some(within) = self.within else { return directory::directory(directory) };
         if !self.path.starts_with(within) {
@@ -74,7 +75,8 @@ fn outside(within: &Path, link: Option<&Path>) -> io::Error {
 }
 
 /// Opens a directory below `base` with one system call, which is enough for nearly all paths. If
-/// there is a link on the way, or the kernel lacks the call, each part is opened in turn.
+/// the path contains a symbolic link, or the kernel lacks `openat2`, the parts of the path are
+/// opened one by one.
 fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     if rest.as_os_str().is_empty() {
         return Ok(base);
@@ -91,8 +93,8 @@ fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     }
 }
 
-/// Opens one part after the other. Follows links that stay inside, if no other user can have
-/// created them.
+/// Opens the parts of the path one by one. Follows a link only if its target is inside `within` and
+/// no other user could have created the link.
 fn walk(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let mut passed: Vec<(OsString, OwnedFd)> = Vec::new();
     let mut todo = parts(rest);

@@ -1,7 +1,7 @@
-//! Opens the directory of a file once. All further steps are done in that directory.
+//! Opens the directory of a file once. All later operations on the file use that directory handle.
 //!
-//! A symbolic link on the way is followed only if it belongs to root or to the agent's user, or if
-//! no other user can create links in its directory. Otherwise the owner of a directory on the way
+//! A symbolic link in the path is followed only if it belongs to root or to the agent's user, or if
+//! no other user can create links in its directory. Otherwise the owner of a directory in the path
 //! could redirect the agent to any place.
 
 use std::collections::VecDeque;
@@ -27,8 +27,8 @@ use thiserror::Error;
 use super::confine::ConfinedPath;
 use super::directory_turn::{DirectoryTurns, Ours};
 
-/// The prefix of every temporary name. It shows users where a leftover file comes from, so that
-/// nobody mistakes it for content.
+/// The prefix of every temporary name. It lets users recognize a leftover temporary file as
+/// quorate's.
 pub(super) const TEMPORARY: &str = ".quorate-";
 
 /// How many random temporary names are tried if names are already in use.
@@ -52,12 +52,14 @@ pub(super) struct ForeignLink {
     owner: u32,
 }
 
-/// Flags to open a directory only for access to its entries; the right to list it is not needed.
+/// Flags to open a directory as the base for calls such as `openat`. They need no permission to
+/// list the directory.
 pub(super) fn passage() -> OFlag {
     OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
 
-/// Flags to read a file. If another program has just put a pipe there, opening it does not block.
+/// Flags to read a file. The open call does not block even if another program has just replaced the
+/// file with a named pipe.
 pub(super) fn reading() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC
 }
@@ -66,7 +68,7 @@ pub(super) fn reading() -> OFlag {
 pub(super) struct OpenDirectory<'a> {
     dir: Arc<OwnedFd>,
     name: &'a Path,
-    /// Whether it was opened for an earlier run.
+    /// Whether the directory handle was cached by an earlier run.
     kept: bool,
 }
 
@@ -76,7 +78,8 @@ pub(super) struct OpenDirectory<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 
-/// The directory that a thread keeps open, and the turns that it shares with other threads.
+/// The directory that a thread keeps open, and the per-directory locks ("turns") that all threads
+/// share.
 #[derive(Debug)]
 struct ThreadState {
     kept: Mutex<Option<Kept>>,
@@ -96,15 +99,16 @@ struct Kept {
 #[derive(Debug)]
 enum Asked {
     Not,
-    /// The turn, which ends when the directory is released. `None` if the wait took too long.
+    /// This thread's lock on the directory, held while the directory is cached. `None` if the wait
+    /// for the lock timed out.
     Given {
         _ours: Option<Ours>,
     },
 }
 
 impl OpenDirectories {
-    /// Keeps the last directory, and takes turns with all threads that share `turns`. The default
-    /// does neither.
+    /// Creates a cache for the last opened directory. Threads that share `turns` change a directory
+    /// one at a time. `OpenDirectories::default()` neither caches nor waits.
     pub fn keeping(turns: &DirectoryTurns) -> Self {
         OpenDirectories(Some(Arc::new(ThreadState {
             kept: Mutex::default(),
@@ -113,7 +117,7 @@ impl OpenDirectories {
     }
 
     /// Waits for this thread's turn to change the open directory. The turn lasts until the
-    /// directory is released, so later runs can use it, too.
+    /// directory is released, so later runs in the same directory need not wait again.
     pub(super) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()
@@ -157,7 +161,8 @@ impl<'a> OpenDirectory<'a> {
         {
             return Ok(OpenDirectory { dir: kept.dir.clone(), name, kept: true });
         }
-        // Release the kept directory before any wait.
+        // Release the cached directory and its lock first, because opening the next directory may
+        // block.
         *kept = None;
         let way = OpenDirectory::to(at)?;
         let (path, dir) = (parent.to_owned(), way.dir.clone());
@@ -166,7 +171,7 @@ impl<'a> OpenDirectory<'a> {
         Ok(way)
     }
 
-    /// Whether it was opened for an earlier run.
+    /// Whether the directory handle was cached by an earlier run.
     pub(super) fn is_kept(&self) -> bool {
         self.kept
     }
@@ -201,7 +206,7 @@ fn split(path: &Path) -> (&Path, &Path) {
     (parent, path.file_name().map_or(Path::new("."), Path::new))
 }
 
-/// Opens a directory only for access to its entries.
+/// Opens a directory with `O_PATH`, as the base for calls such as `openat`.
 pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
@@ -212,8 +217,8 @@ pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
 
-/// Opens a path with one system call, which is enough for nearly all paths. If there is a link on
-/// the way, or the kernel lacks the call, each part is opened in turn.
+/// Opens a path with one system call, which is enough for nearly all paths. If the path contains a
+/// symbolic link, or the kernel lacks `openat2`, calls `otherwise` to open the parts one by one.
 fn straight(
     path: &Path,
     flags: OFlag,
@@ -228,7 +233,7 @@ fn straight(
     }
 }
 
-/// Opens each part in turn. `flags` apply to the last part.
+/// Opens the parts of the path one by one. `flags` apply to the last part.
 fn walk(path: &Path, flags: OFlag) -> io::Result<OwnedFd> {
     let mut here = openat(AT_FDCWD, "/", passage(), Mode::empty())?;
     let mut shown = PathBuf::from("/");
@@ -271,7 +276,7 @@ pub(super) fn parts(path: &Path) -> VecDeque<OsString> {
     normal.collect()
 }
 
-/// The target of the link with this name, or `None` if it is not a link.
+/// The target of the symbolic link `name`, or `None` if `name` is not a link.
 pub(super) fn link_at(
     dir: BorrowedFd<'_>,
     name: &OsStr,
@@ -328,7 +333,7 @@ impl<'a> Temporary<'a> {
         Err(taken.into())
     }
 
-    /// Creates a file that no other user can access.
+    /// Creates a temporary file with a random name and the given mode.
     pub(super) fn file(dir: BorrowedFd<'a>, mode: Mode) -> io::Result<(Self, File)> {
         let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
         Self::make(dir, |dir, name| openat(dir, name, flags, mode).map(File::from))
@@ -342,7 +347,8 @@ impl<'a> Temporary<'a> {
         Ok(named.0)
     }
 
-    /// Renames it to `name`. A mount point cannot be replaced, so its content is overwritten.
+    /// Renames the temporary file to `name`. If `name` is a mount point, a rename is impossible, so
+    /// the content of `name` is overwritten instead.
     pub(super) fn put(mut self, name: &Path) -> io::Result<()> {
         match renameat(self.dir, &self.name, self.dir, name) {
             Err(Errno::EBUSY) => return self.write_over(name),
@@ -387,8 +393,8 @@ impl Drop for Temporary<'_> {
     }
 }
 
-/// The umask of the process, read only once. Reading must not change the umask, because commands
-/// inherit it.
+/// The umask of the process, read only once. It is read from `/proc`, because `umask(2)` would
+/// briefly change the umask, and a command could inherit the wrong value.
 pub(super) fn umask() -> u32 {
     static MASK: OnceLock<u32> = OnceLock::new();
     *MASK.get_or_init(|| {
@@ -405,8 +411,8 @@ pub(super) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
     openat(dir, ".", flags, mode).map(File::from).ok()
 }
 
-/// The targets of the symbolic links on a path, in their order. A watch of the path must include
-/// them.
+/// Resolves the symbolic links in a path one by one, and returns the resulting path after each
+/// step. To watch the path, the caller must watch these paths, too.
 pub(crate) fn led_to(path: &Path) -> Vec<PathBuf> {
     let (mut all, mut path) = (Vec::new(), path.to_path_buf());
     while all.len() < LINKS_MAX {

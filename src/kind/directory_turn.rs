@@ -12,23 +12,23 @@ use std::time::Duration;
 /// How long a thread waits for its turn. This is many times longer than a normal turn.
 const PATIENCE: Duration = Duration::from_millis(10);
 
-/// The turns of all directories that are in use. Clones share them.
+/// One lock ("turn") for each directory that is in use. Clones share the locks.
 #[derive(Clone, Debug, Default)]
 pub struct DirectoryTurns(Arc<Mutex<HashMap<PathBuf, Weak<DirectoryTurn>>>>);
 
-/// The turn of one directory.
+/// The lock of one directory.
 #[derive(Debug, Default)]
 struct DirectoryTurn {
     taken: Mutex<bool>,
     free: Condvar,
 }
 
-/// The turn of this thread. It ends when this value is dropped.
+/// The guard for a directory's lock. Dropping the guard releases the lock.
 #[derive(Debug)]
 pub(super) struct Ours(Arc<DirectoryTurn>);
 
 impl DirectoryTurns {
-    /// Waits for the turn in this directory. Returns `None` if that takes too long.
+    /// Waits for the lock of this directory. Returns `None` if the wait times out.
     pub(super) fn wait(&self, directory: &Path) -> Option<Ours> {
         let turn = self.of(directory);
         let taken = lock(&turn.taken);
@@ -47,7 +47,7 @@ impl DirectoryTurns {
         if let Some(turn) = all.get(directory).and_then(Weak::upgrade) {
             return turn;
         }
-        // Removes turns that no thread uses, so that there are never more turns than threads.
+        // Remove unused locks, so that there are never more locks than threads.
         all.retain(|_, turn| turn.strong_count() > 0);
         let turn = Arc::default();
         all.insert(directory.to_owned(), Arc::downgrade(&turn));
@@ -83,8 +83,8 @@ mod tests {
                     scope.spawn(|| {
                         let mut most = 0;
                         for _ in 0..500 {
-                            // The wait can time out on a busy machine. The thread then has no turn,
-                            // so skip the check.
+                            // The wait can time out on a busy machine. The thread then does not
+                            // hold the lock, so skip the check.
                             let Some(_ours) = turns.wait(Path::new("/d")) else { continue };
                             most = most.max(1 + inside.fetch_add(1, Ordering::SeqCst));
                             inside.fetch_sub(1, Ordering::SeqCst);

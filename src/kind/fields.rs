@@ -15,15 +15,16 @@ use crate::spec::{Fields, Value};
 /// The longest path that the kernel accepts, in bytes, without the final NUL byte.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// The error for a path that is too long. The limit also bounds the watches, because each directory
-/// on the path needs one.
+/// The error for a path that is too long. The length limit also bounds the number of watches,
+/// because each directory in the path needs a watch.
 pub(super) fn too_long(path: &str) -> Option<String> {
     let bytes = path.len();
     (bytes > PATH_BYTES_MAX)
         .then(|| format!("the path has {bytes} bytes; at most {PATH_BYTES_MAX} are possible"))
 }
 
-/// The text of a field. Empty text counts as absent, as in mgmt, except for contents and values.
+/// The text of a field. Empty text counts as absent, as in mgmt. Do not use this function for
+/// fields such as `content`, where empty text is a valid value.
 pub(super) fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
     str_field(fields, name).filter(|text| !text.is_empty())
 }
@@ -56,7 +57,7 @@ fn as_text(value: &Value) -> Option<String> {
     }
 }
 
-/// A mistake in one field, with the next step.
+/// A mistake in one field, with advice on how to fix it.
 pub(super) fn mistake(field: &'static str, message: String, help: &str) -> FieldError {
     FieldError { field: Some(field), message, help: Some(help.to_owned()) }
 }
@@ -92,22 +93,22 @@ impl<'a> Reader<'a> {
         if self.errors.is_empty() { Ok(made) } else { Err(self.errors) }
     }
 
-    /// A text; empty counts as absent.
+    /// The text of a field. Empty text counts as absent.
     pub(super) fn text(&self, name: &str) -> Option<&'a str> {
         text(self.fields, name)
     }
 
-    /// An owned copy of a text. Empty text counts as absent.
+    /// An owned copy of a field's text. Empty text counts as absent.
     pub(super) fn owned(&self, name: &str) -> Option<String> {
         self.text(name).map(str::to_owned)
     }
 
-    /// A text, even if it is empty.
+    /// The text of a field, even if the text is empty.
     pub(super) fn raw(&self, name: &str) -> Option<String> {
         str_field(self.fields, name).map(str::to_owned)
     }
 
-    /// A truth value; absent is false.
+    /// The value of a boolean field. An absent field is false.
     pub(super) fn flag(&self, name: &str) -> bool {
         flag(self.fields, name)
     }
@@ -139,26 +140,26 @@ impl<'a> Reader<'a> {
         list(self.fields, name)
     }
 
-    /// A map of texts; absent is empty.
+    /// The texts in a map field. An absent field gives an empty map.
     pub(super) fn map(&self, name: &str) -> BTreeMap<String, String> {
         let Some(Value::Map(items)) = self.fields.get(name) else { return BTreeMap::new() };
         let items = items.iter();
         items.filter_map(|(key, value)| Some((key.clone(), as_text(value)?))).collect()
     }
 
-    /// Rejects texts with a NUL byte. The kernel would use only the part before it.
+    /// Rejects texts with a NUL byte. The kernel would use only the part before that byte.
     pub(super) fn no_nul(&mut self, names: &[&'static str]) {
         no_nul(self.fields, names, &mut self.errors);
     }
 
-    /// An absolute path in its shortest form.
+    /// The normalized path in a field. Records a mistake if the path is not absolute.
     pub(super) fn absolute(&mut self, name: &'static str) -> Option<PathBuf> {
         let path = self.text(name)?;
         self.check_absolute(name, path);
         Some(PathBuf::from(clean(path)))
     }
 
-    /// A list of absolute paths in their shortest form.
+    /// The normalized paths in a list field. Records a mistake for each path that is not absolute.
     pub(super) fn absolutes(&mut self, name: &'static str) -> Vec<PathBuf> {
         let paths = self.list(name).unwrap_or_default();
         for path in &paths {
@@ -173,7 +174,7 @@ impl<'a> Reader<'a> {
             return path;
         }
         if let Some(message) = too_long(name) {
-            self.refuse(field, message, "choose a shorter one");
+            self.refuse(field, message, "choose a shorter path");
         } else if !name.starts_with('/') || name.contains('\0') {
             let message = format!("the path `{name}` is not absolute");
             let help =
@@ -185,7 +186,7 @@ impl<'a> Reader<'a> {
 
     fn check_absolute(&mut self, name: &'static str, path: &str) {
         if let Some(message) = too_long(path) {
-            return self.refuse(name, format!("`{name}`: {message}"), "choose a shorter one");
+            return self.refuse(name, format!("`{name}`: {message}"), "choose a shorter path");
         }
         if path.contains('\0') {
             self.refuse(name, format!("`{name}` contains a NUL byte"), "remove it");
@@ -196,7 +197,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// One of several words, or the default if the field is absent.
+    /// Looks up the field's text in `choices`. Returns `absent` if the field is not set.
     pub(super) fn choice<T: Copy>(
         &mut self,
         name: &'static str,
@@ -227,7 +228,7 @@ impl<'a> Reader<'a> {
             let empty = Value::Str(String::new());
             if self.fields.get(name).is_some_and(|value| *value != empty) {
                 let message = format!("`{name}` without `{other}` does nothing");
-                self.refuse(name, message, &format!("add `{other}`, or remove it"));
+                self.refuse(name, message, &format!("add `{other}`, or remove this field"));
             }
         }
     }
@@ -264,7 +265,7 @@ mod tests {
                 "`path` is `rel`, which is not absolute; give a path that starts with a slash",
             ),
             ("cwd", "`cwd` contains a NUL byte; remove it"),
-            ("shell", "`shell` without `cmd` does nothing; add `cmd`, or remove it"),
+            ("shell", "`shell` without `cmd` does nothing; add `cmd`, or remove this field"),
         ];
         assert_eq!(said, expected.map(|(field, text)| (field, text.to_owned())));
     }

@@ -1,7 +1,7 @@
 //! The kind `gzip`: a compressed copy of a file or of some content.
 //!
-//! It watches both files. The same input always gives the same bytes, so the copy is written only
-//! when it differs.
+//! The resource watches the input file and the compressed file. The same input always gives the
+//! same bytes, so the copy is written only when it differs.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -32,7 +32,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "level",
         ty: FieldType::Int,
-        doc: "0 (none) to 9 (smallest); default: -1, the default level of gzip",
+        doc: "the compression level, from 0 (none) to 9 (best); default: -1, the default level of \
+              gzip",
     },
 ];
 
@@ -40,7 +41,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["input"],
-    // It can read every file that the agent can read.
+    // The kind is powerful because it can read every file that the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,
@@ -98,7 +99,8 @@ struct Gzip {
 }
 
 impl Gzip {
-    /// The output contains neither a file name nor a time, so it depends only on the content.
+    /// Writes the compressed data. The output contains neither a file name nor a time, so it
+    /// depends only on the content.
     fn fill(&self, to: &mut dyn Write) -> io::Result<()> {
         let mut encoder = GzBuilder::new().mtime(0).write(to, self.level);
         match &self.from {
@@ -106,7 +108,7 @@ impl Gzip {
                 let opened =
                     directory::file(input).and_then(|file| match file.metadata()?.is_file() {
                         true => Ok(file),
-                        false => Err(io::Error::other("it is not a regular file; name one")),
+                        false => Err(io::Error::other("`input` must be a regular file")),
                     });
                 let mut file = opened.map_err(|error| {
                     io::Error::other(format!("cannot read {}: {}", input.display(), reason(&error)))
@@ -124,10 +126,10 @@ impl Gzip {
         let shown = input.display();
         match std::fs::metadata(input) {
             Ok(found) if found.is_file() => None,
-            Ok(_) => Some(format!("{shown} (input) is not a regular file; name one")),
+            Ok(_) => Some(format!("{shown} (input) is not a regular file; change `input`")),
             Err(error) => {
                 let why = reason(&error);
-                Some(format!("cannot read {shown} (input): {why}; create it, or name another"))
+                Some(format!("cannot read {shown} (input): {why}; create it, or change `input`"))
             }
         }
     }
@@ -192,7 +194,7 @@ mod tests {
         let gzip = build("gzip", name, &[("input", input.to_str().unwrap())]).unwrap();
         let cx = context();
         let error = gzip.run(&cx).await.unwrap_err();
-        assert!(error.ends_with("create it, or name another"), "{error}");
+        assert!(error.ends_with("create it, or change `input`"), "{error}");
         would_change(gzip.run(&Context { apply: false, ..cx.clone() }).await);
         let long = vec![b'x'; 300_000];
         fs::write(&input, &long).unwrap();
@@ -214,7 +216,7 @@ mod tests {
         assert_eq!(gzip.watches(), [path(&dir.path().join("out.gz")), path(&input)]);
     }
 
-    /// The pipe was created after the input had been checked.
+    /// Simulates a named pipe that replaces the input after the input was checked.
     #[test]
     fn pipe_delays_nobody_and_the_output_is_private() {
         let dir = tempfile::tempdir().unwrap();
@@ -223,7 +225,7 @@ mod tests {
         let level = Compression::default();
         let gzip = Gzip { path: path.clone(), from: Source::File(input.clone()), level };
         let error = gzip.fill(&mut io::sink()).unwrap_err().to_string();
-        assert!(error.ends_with("it is not a regular file; name one"), "{error}");
+        assert!(error.ends_with("`input` must be a regular file"), "{error}");
         fs::remove_file(&input).unwrap();
         fs::write(&input, "secret").unwrap();
         converge(&path, true, &context().cancel, |to| gzip.fill(to)).unwrap();

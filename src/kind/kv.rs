@@ -1,7 +1,7 @@
 //! The kind `kv`: sets one key of the store, or removes it.
 //!
-//! Each write is bound to the revision that the run has read. So it never overwrites a value that
-//! the run did not see.
+//! A write succeeds only if the key still has the revision that the run read. So a run never
+//! overwrites a value that it has not seen.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::ident::{ResourceId, encode_segment};
 use crate::spec::Fields;
 use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 
-/// How long one read and its write may take, as in mgmt.
+/// The timeout for reading and writing the key. mgmt uses the same timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How many attempts a write has if others change the key at the same time.
+/// The maximum number of write attempts if other hosts change the key at the same time.
 const TRIES: usize = 5;
 
 const FIELDS: &[FieldDef] = &[
@@ -29,7 +29,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "value",
         ty: FieldType::Str,
-        doc: "the value; without it, the key is removed",
+        doc: "the value; without this field, the key is removed",
     },
     FieldDef { name: "mapped", ty: FieldType::Bool, doc: "store a separate value for each host" },
     FieldDef {
@@ -55,14 +55,15 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", FIELDS, build)
 };
 
-/// The opposite of a key with a value is an absent key.
+/// The fields that undo a `kv`: the same key without a value, which removes the key.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.retain(|name, _| matches!(name, "key" | "mapped"));
     Some(inverse)
 }
 
-/// The key in the store. A key for one host differs from the key for all hosts.
+/// The key in the store. A per-host (`mapped`) key gets a trailing slash, so that it differs from
+/// the shared key of the same name.
 fn subject(id: &ResourceId, fields: &Fields) -> Option<String> {
     let (key, mapped) = place(&Reader::new(fields), id);
     Some(if mapped { format!("{key}/") } else { key })
@@ -97,8 +98,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Kv { key, value, mapped, skip }) as Arc<dyn Resource>)
 }
 
-/// The full key and whether it is mapped. A mapped key also ends in the host name, which is not
-/// included here.
+/// The key in the store, and whether it is per host (`mapped`). The host name that ends a per-host
+/// key is not included.
 fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     let key = reader.text("key").unwrap_or(id.name());
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
@@ -113,7 +114,7 @@ enum Skip {
 }
 
 fn check_skip(value: Option<&str>, reader: &mut Reader) -> Skip {
-    let style = match reader.number("skipcmpstyle", 0..=1, ", numbers or text") {
+    let style = match reader.number("skipcmpstyle", 0..=1, " (0: numbers, 1: text)") {
         None | Some(0) => Skip::AsNumber,
         Some(_) => Skip::AsText,
     };
@@ -165,7 +166,7 @@ enum Tried {
 }
 
 impl Kv {
-    /// The change that is needed if the store contains `stored`. A refresh sets the exact value.
+    /// The change that is needed if the store contains `stored`. A refresh ignores `skiplessthan`.
     fn plan(&self, stored: Option<&[u8]>, refresh: bool) -> Action {
         let Some(wanted) = &self.value else {
             return if stored.is_some() { Action::Remove } else { Action::Leave };
@@ -180,7 +181,8 @@ impl Kv {
         }
     }
 
-    /// Whether the stored value stays. A stored value that is not a number is always replaced.
+    /// Whether `skiplessthan` keeps the stored value. In a numeric comparison, a stored value that
+    /// is not a number is always replaced.
     fn skips(&self, stored: &[u8], wanted: &str) -> bool {
         let order = match self.skip {
             Skip::Never => None,
@@ -216,7 +218,7 @@ impl Kv {
             }
         }
         Err(format!(
-            "key {key}: other hosts changed it {TRIES} times in this run; set it on one host"
+            "key {key}: other hosts changed it {TRIES} times in this run; set it on only one host"
         ))
     }
 
@@ -255,8 +257,8 @@ impl Kv {
 #[async_trait]
 impl Resource for Kv {
     fn watches(&self) -> Vec<Watch> {
-        // The host name is unknown here. So a mapped key watches the entries of all hosts, which
-        // are few and seldom change.
+        // The host name is unknown here. So a mapped key watches the entries of all hosts. This is
+        // cheap, because the entries are few and seldom change.
         vec![Watch::Key(if self.mapped { format!("{}/", self.key) } else { self.key.clone() })]
     }
 
@@ -418,8 +420,8 @@ mod tests {
         }
     }
 
-    /// A store that performs each first write but loses its response, and responds only to the
-    /// second attempt.
+    /// A store that simulates a lost response: it runs each transaction twice and returns only the
+    /// second result.
     struct Forgetful(MemoryStore);
 
     #[async_trait]

@@ -1,8 +1,8 @@
 //! The kind `line`: makes sure that a file contains an exact line, or does not contain it.
 //!
-//! It watches the file. It does not create missing directories and does not follow a symbolic link.
-//! It reads the file again just before the replacement, so that changes by other programs in the
-//! meantime are not lost.
+//! The resource watches the file. It does not create missing directories and does not follow a
+//! symbolic link. It reads the file again just before replacing it, so that changes by other
+//! programs in the meantime are not lost.
 
 use std::fs::Metadata;
 use std::io::{self, Read, Write};
@@ -24,10 +24,10 @@ use super::{
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
 
-/// The largest file, in bytes. Two copies of it are held in memory.
+/// The maximum file size, in bytes. Two copies of the content are held in memory.
 const FILE_MAX: u64 = 16 << 20;
 
-/// How many attempts there are if others change the file during the run.
+/// The maximum number of attempts if other programs change the file during the run.
 const TRIES: usize = 5;
 
 const FIELDS: &[FieldDef] = &[
@@ -39,7 +39,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "state",
         ty: FieldType::Str,
-        doc: "`exists` (the default) or `absent`, which removes every such line",
+        doc: "`exists` (the default) or `absent`, which removes every matching line",
     },
     FieldDef {
         name: "content",
@@ -66,7 +66,7 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("line", FIELDS, build)
 };
 
-/// The opposite of a present line is an absent one.
+/// The fields that undo a `line`: the same line with `state: absent`.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.insert("state", Value::Str("absent".to_owned()));
@@ -118,7 +118,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// The new content of the file, or `None` if it is already right.
+    /// The new content of the file, or `None` if no change is needed.
     fn plan(&self, old: Option<&[u8]>) -> Option<Vec<u8>> {
         let bytes = old.unwrap_or_default();
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
@@ -151,7 +151,7 @@ struct Line {
 #[derive(PartialEq, Eq)]
 struct Held {
     bytes: Vec<u8>,
-    /// The number of its hard links.
+    /// The number of hard links to the file.
     names: u64,
     stamp: (u64, u64, u64, i64, i64),
 }
@@ -162,7 +162,7 @@ impl Held {
     }
 }
 
-/// Reads the file. Returns `None` if there is none.
+/// Reads the file. Returns `None` if the file does not exist.
 fn read(at: ConfinedPath<'_>) -> Result<Option<Held>, String> {
     let Some(file) = open(at)? else { return Ok(None) };
     let path = at.path;
@@ -174,7 +174,7 @@ fn read(at: ConfinedPath<'_>) -> Result<Option<Held>, String> {
     read.map_err(|error| format!("cannot read {}: {}", path.display(), reason(&error)))?;
     if bytes.len() as u64 > FILE_MAX {
         let path = path.display();
-        return Err(format!("{path} is larger than {FILE_MAX} bytes; change it in another way"));
+        return Err(format!("{path} is larger than {FILE_MAX} bytes; edit it with an `exec`"));
     }
     Ok(Some(Held { bytes, names: found.nlink(), stamp: Held::stamp(&found) }))
 }
@@ -191,7 +191,7 @@ fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcom
             return Ok(Outcome::WouldChange(words));
         }
         let mut raced = false;
-        // Check for changes by other programs only after the slow sync to disk.
+        // Check for changes by other programs as late as possible, after the slow sync to disk.
         let unchanged = || {
             raced = read(at).map_err(io::Error::other)? != old;
             if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Settings that resources make on one object, such as a file. Used to find conflicts between them.
+//! Finds conflicts between resources that manage the same object, such as a file.
 
 /// One setting of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -7,7 +7,7 @@ pub enum Aspect {
     Exists(bool),
     /// The complete content.
     Whole(String),
-    /// The source of the complete content, which is unknown until it is read.
+    /// Where the complete content comes from. The content itself is unknown until a run reads it.
     Made(String),
     /// Whether the content includes this line.
     Part(String, bool),
@@ -20,8 +20,8 @@ pub enum Aspect {
 pub struct Conflict {
     /// Name of the setting.
     pub about: &'static str,
-    /// Whether the conflict is certain. For example, a conflict between a copy and a line is
-    /// uncertain, because the source may contain the line.
+    /// Whether the conflict is certain. For example, a conflict between a `file` with `source` and
+    /// a `line` is uncertain, because the source may contain the line.
     pub certain: bool,
 }
 
@@ -48,7 +48,7 @@ fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
         }
         (Exists(false), Whole(_) | Made(_) | Part(_, true))
         | (Whole(_) | Made(_) | Part(_, true), Exists(false)) => Some("`state`"),
-        // A user name and a user ID can mean the same user.
+        // Do not compare a user name with a user ID, because both can mean the same user.
         (Attribute(name, a), Attribute(other, b)) => {
             let number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
             (name == other && a != b && number(a) == number(b)).then_some(name)

@@ -1,8 +1,8 @@
-//! The kinds of resources, one file or folder for each, and the code that they share.
+//! The resource kinds and their shared code. Each kind has its own file or directory.
 //!
-//! A kind consists of a table of fields and functions, a plan (the changes needed for the current
-//! state) and its effects. To add a kind, write its file and add it to the list in [`all`]. A kind
-//! knows neither the graph nor other resources.
+//! A kind has three parts: a table of fields and functions, code that plans the needed changes, and
+//! code that makes them. To add a kind, write its module and list the kind in [`all`]. A kind knows
+//! neither the graph nor other resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -64,7 +64,7 @@ pub enum FieldType {
     Str,
     /// `true`/`false`, `yes`/`no`, `on`/`off`, unquoted.
     Bool,
-    /// A whole number, unquoted; `0x`, `0b`, leading-zero octal and `_` as YAML 1.1 reads them.
+    /// An unquoted whole number. `0x`, `0b`, a leading zero for octal, and `_` work as in YAML 1.1.
     Int,
     /// A list of scalars.
     StrList,
@@ -72,14 +72,14 @@ pub enum FieldType {
     StrMap,
 }
 
-/// One row of a kind's field table. Parsing, help and schema use it.
+/// One row of a kind's field table. The parser, the help and the JSON schema all use the table.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldDef {
-    /// The key in the file.
+    /// The key in the graph file.
     pub name: &'static str,
-    /// The type of its values.
+    /// The type of the field's value.
     pub ty: FieldType,
-    /// One sentence for people, lower case.
+    /// The help text: one sentence in lower case.
     pub doc: &'static str,
 }
 
@@ -90,26 +90,27 @@ pub enum Power {
     Inert,
     /// Writes content below a path.
     Content,
-    /// Runs programs or changes the system; never collected by a legacy rule.
+    /// Runs programs or changes the system. A collect rule in mgmt's format never collects such a
+    /// resource.
     Powerful,
 }
 
 /// A mistake in the fields of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
-    /// The field with the mistake, or `None` if it concerns the whole resource.
+    /// The field with the mistake, or `None` if the mistake concerns the whole resource.
     pub field: Option<&'static str>,
     /// The problem, lower case.
     pub message: String,
-    /// The next step.
+    /// Advice on how to fix the mistake.
     pub help: Option<String>,
 }
 
-/// Builds a resource from fields that have the types in the table, or returns every mistake. Has no
-/// side effects.
+/// Builds a resource, or returns every mistake in its fields. The fields must have the types that
+/// the kind's field table declares. Has no side effects.
 pub type Build = fn(&ResourceId, &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>>;
 
-/// A kind of resource: its tables, and functions on the fields of a resource.
+/// A resource kind: its field tables, and the functions that build and inspect its resources.
 #[derive(Debug)]
 pub struct Kind {
     pub(crate) name: &'static str,
@@ -149,35 +150,35 @@ impl Kind {
         }
     }
 
-    /// The name in the file, for instance `file`.
+    /// The name of the kind in a graph file, for instance `file`.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// All fields that it accepts.
+    /// All fields that the kind accepts.
     pub fn fields(&self) -> &'static [FieldDef] {
         self.fields
     }
 
-    /// The values that its runs can send to other resources, as a table like the one for fields.
+    /// The values that a resource of this kind can send to other resources.
     pub fn sends(&self) -> &'static [FieldDef] {
         self.sends
     }
 
     /// Fields that name the location of a resource. They cannot be set with `recv`, because access
-    /// rights and automatic edges depend on them before any resource has run.
+    /// rights and automatic edges are derived from these fields before any resource has run.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
 
-    /// Fields with the paths of files that a resource with these fields reads. In a graph file, a
-    /// relative path among them is relative to the directory of the graph file.
+    /// The names of the fields that hold paths of input files. In a graph file, a relative path in
+    /// such a field is relative to the directory of the graph file.
     pub fn inputs(&self, fields: &Fields) -> &'static [&'static str] {
         (self.inputs)(fields)
     }
 
-    /// Fields whose values never appear in a message, status or log. They may be sealed when the
-    /// resource is exported.
+    /// Fields whose values never appear in a message, status or log. These fields may be encrypted
+    /// (`seal`) when the resource is exported.
     pub fn sealable(&self) -> &'static [&'static str] {
         self.sealable
     }
@@ -187,32 +188,32 @@ impl Kind {
         self.power
     }
 
-    /// The fields of the opposite resource, which undoes the one with these fields. It is applied
-    /// once when no host exports the resource any more. `None` if there is no opposite.
+    /// The fields of a resource that undoes the given resource. The collecting host applies them
+    /// once, when no host exports the resource any more. `None` if the kind cannot be undone.
     pub fn inverse(&self, fields: &Fields) -> Option<Fields> {
         (self.inverse)(fields)
     }
 
-    /// The object that a resource with these fields manages, if that is not the path in
-    /// [`Resource::hints`]. While any resource of the kind manages this object, the collector does
-    /// not remove it for a withdrawn export.
+    /// The object that a resource with these fields manages, unless the object is the path in
+    /// [`Resource::hints`]. When an export is withdrawn, the collecting host keeps the object as
+    /// long as another resource of this kind manages it.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
 
-    /// The object that a resource with these fields manages, as a text that is equal for all
-    /// resources that manage it.
+    /// A name for the object that a resource manages. Resources that manage the same object return
+    /// the same name.
     pub fn keeps(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.keeps)(id, fields)
     }
 
-    /// The settings that the resource makes on the object that it manages.
+    /// The properties that the resource sets on its object. Used to find conflicts.
     pub fn aspects(&self, id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
         (self.aspects)(id, fields)
     }
 
-    /// A hint about other programs that may change the same object, with the next step. `None` if
-    /// the state does not follow from the fields alone, for instance for a copied file.
+    /// Advice for a resource that keeps changing: how to find or stop the other writer. `None` if
+    /// the wanted state depends on more than the fields, for instance for a copied file.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -223,8 +224,8 @@ impl Kind {
         (self.doubts)(id, fields)
     }
 
-    /// Builds a resource from fields that have the types in the table, or returns every mistake.
-    /// Has no side effects.
+    /// Builds a resource, or returns every mistake in its fields. The fields must have the types
+    /// that the kind's field table declares. Has no side effects.
     pub fn build(
         &self,
         id: &ResourceId,
@@ -248,18 +249,18 @@ pub enum Watch {
         /// Report events of direct entries too.
         children: bool,
     },
-    /// A directory, as [`Watch::Path`], and everything below it at any depth; links are not
-    /// followed.
+    /// Changes of a directory, as for [`Watch::Path`], and of everything below the directory. Links
+    /// are not followed.
     Tree(Arc<Path>),
     /// A key of the store. A key that ends in a slash includes everything below it.
     Key(String),
-    /// A tick at this interval. The first one comes after one interval.
+    /// A tick at this interval. The first tick comes after one interval.
     Every(Duration),
-    /// A command that is kept running. Each line of its output is an event, and so is its end.
+    /// A command that is kept running. Each line of its output is an event, and so is its exit.
     Command(Line),
 }
 
-/// The data for automatic edges.
+/// The managed path of a resource, from which the graph derives automatic edges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hints {
     /// The path that this resource manages, without a trailing slash.
@@ -275,14 +276,14 @@ pub enum Outcome {
     Unchanged,
     /// Something was changed. The text describes the change (`content written`).
     Changed(String),
-    /// A change is needed but was not allowed. The text describes it.
+    /// A change is needed but this is a dry run. The text describes the change.
     WouldChange(String),
 }
 
 /// The data and services for one run.
 #[derive(Clone)]
 pub struct Context {
-    /// The shared store, or the one in this process.
+    /// The store: etcd, or memory in a standalone agent.
     pub store: Arc<dyn Store>,
     /// This host.
     pub host: HostName,
@@ -302,12 +303,12 @@ pub struct Context {
     /// Announces files that the run moves into place, so that the resource does not react to its
     /// own moves.
     pub mover: MoveAnnouncer,
-    /// Directories that immediately preceding runs have opened.
+    /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
-    /// The directory that the path must not leave, clean and absolute. It is set if another host
-    /// has chosen the rest of the path.
+    /// The directory that the path must not leave, as a normalized absolute path. Set if another
+    /// host has chosen the rest of the path.
     pub within: Option<Arc<Path>>,
-    /// If this is cancelled, the run returns soon and kills the processes that it started.
+    /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
 }
 
@@ -315,7 +316,7 @@ pub struct Context {
 #[derive(Clone, Debug, Default)]
 pub struct SentValues(Arc<Mutex<(Fields, Withheld)>>);
 
-/// The reasons why a run does not send its values, by key, with the next step.
+/// For each key whose value a run cannot send: the reason, and advice for the user.
 pub type Withheld = BTreeMap<&'static str, &'static str>;
 
 impl SentValues {
@@ -344,8 +345,8 @@ impl SentValues {
     }
 }
 
-/// The paths that the resources of the graph manage, clean and absolute. The list keeps a resource
-/// from removing the path of another resource. It is computed when first needed.
+/// The normalized absolute paths that the resources of the graph manage. The list keeps a resource
+/// from removing the path of another resource. The list is computed when first needed.
 #[derive(Clone)]
 pub struct PathsInGraph {
     paths: Arc<LazyLock<BTreeSet<PathBuf>, ManagedPaths>>,
@@ -361,14 +362,15 @@ impl PathsInGraph {
         PathsInGraph { paths: Arc::new(LazyLock::new(Box::new(make))), whole: true, sure: true }
     }
 
-    /// The same paths. `whole` is false while exports of other hosts may still add paths.
+    /// Sets whether the list is complete. `whole` is false while exports of other hosts may still
+    /// add paths.
     #[must_use]
     pub fn as_known(self, whole: bool) -> Self {
         PathsInGraph { whole, ..self }
     }
 
-    /// The same paths. `sure` is false if paths may be missing because the state directory was lost
-    /// or `--collect` was omitted.
+    /// Sets whether the list is reliable. `sure` is false if paths may be missing because the state
+    /// directory was lost or `--collect` was omitted.
     #[must_use]
     pub fn as_sure(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }
@@ -401,10 +403,10 @@ impl Default for PathsInGraph {
 /// A resource of some kind, ready to be watched and run.
 #[async_trait]
 pub trait Resource: Send + Sync + Debug {
-    /// The events to watch. Called when the resource starts, and again when it receives another
-    /// value.
+    /// The events to watch. Called when the resource starts, and again when it receives a new value
+    /// from another resource.
     fn watches(&self) -> Vec<Watch>;
-    /// The data for automatic edges.
+    /// The managed path of a resource, from which the graph derives automatic edges.
     fn hints(&self) -> Hints {
         Hints::default()
     }
@@ -412,19 +414,18 @@ pub trait Resource: Send + Sync + Debug {
     fn event_is_change(&self) -> bool {
         false
     }
-    /// Whether the resource depends on the paths that other resources manage, as a purge does. It
-    /// then runs again after the graph was replaced.
+    /// Whether the resource depends on the paths that other resources manage, as a purge does. Such
+    /// a resource runs again whenever the graph is replaced.
     fn depends_on_managed_paths(&self) -> bool {
         false
     }
-    /// Whether the resource depends on the labels of this host, as a template does. It then runs
-    /// again after they have changed.
+    /// Whether the resource depends on the labels of this host, as a template does. Such a resource
+    /// runs again whenever the labels change.
     fn depends_on_labels(&self) -> bool {
         false
     }
-    /// Whether [`Resource::run`] never waits asynchronously. It then works on the calling thread
-    /// until it is finished, and returns immediately if it was cancelled before. Such runs share a
-    /// few threads.
+    /// Whether [`Resource::run`] blocks its thread instead of awaiting. Such a run returns
+    /// immediately if it was cancelled before it started. Blocking runs share a small thread pool.
     fn blocks(&self) -> bool {
         false
     }
@@ -437,8 +438,8 @@ pub trait Resource: Send + Sync + Debug {
     async fn run(&self, cx: &Context) -> Result<Outcome, String>;
 }
 
-/// The outcome of a resource without effects: a refresh counts as a change, so that it reaches the
-/// resources after it.
+/// The outcome of a resource that changes nothing on the host. A refresh counts as a change, so
+/// that the refresh is passed on to dependent resources.
 fn passed_on(cx: &Context) -> Outcome {
     match (cx.refresh, cx.apply) {
         (false, _) => Outcome::Unchanged,

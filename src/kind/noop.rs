@@ -1,4 +1,4 @@
-//! The kind `noop`: does nothing. A name for edges to refer to.
+//! The kind `noop`: does nothing. It only provides a name that edges can refer to.
 
 use std::sync::Arc;
 

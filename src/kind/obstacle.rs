@@ -9,7 +9,7 @@ use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 pub(super) const OTHER_WRITER: &str =
     "another program writes it, too; `auditctl -w PATH -p wa` shows which program";
 
-/// Next step, to be appended to the system's error; empty if there is none.
+/// Advice to append to the system's error text. Empty if there is no advice for this error.
 pub(super) fn remedy(path: &Path, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::PermissionDenied => {
@@ -25,7 +25,7 @@ pub(super) fn remedy(path: &Path, error: &io::Error) -> String {
     }
 }
 
-/// Advice for file attributes that stop even root.
+/// Advice for an immutable or append-only file, which even root cannot replace.
 fn fixed(path: &Path) -> Option<String> {
     let shown = path.display();
     if has(path, StatxAttributes::IMMUTABLE) {

@@ -1,8 +1,9 @@
-//! Files that runs have moved into place. A resource ignores the kernel's report about its own move
-//! and does not treat it as a change by another program.
+//! Tracks the files that runs have renamed into place. A resource ignores the inotify event for its
+//! own move, so that it does not mistake the move for a change by another program.
 //!
-//! A run announces a temporary name before it moves the file. Each announcement counts once, so
-//! that no other move is ignored. Other resources that watch the same path still get the report.
+//! A run announces a temporary name before it moves the file. Each announcement suppresses only one
+//! event, so that no other move is ignored. Other resources that watch the same path still get the
+//! event.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -10,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of announced moves, far more than the number of concurrent runs. At this
-/// limit, all announcements are dropped, so that leftovers of ended watches do not pile up.
+/// limit, all announcements are dropped, so that announcements for removed watches do not pile up.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// The announced moves that the kernel has not reported yet. Clones share them.
@@ -24,7 +25,7 @@ impl OwnMoves {
         self.lock().remove(temporary)
     }
 
-    /// Drops all announcements, because the kernel's reports were lost.
+    /// Drops all announcements, for use after inotify events were lost.
     pub fn clear(&self) {
         self.lock().clear();
     }
@@ -47,7 +48,7 @@ impl OwnMoves {
 pub struct MoveAnnouncer(Option<(OwnMoves, u64)>);
 
 impl MoveAnnouncer {
-    /// Announces for this watch.
+    /// Creates an announcer for the watch with this ID.
     pub fn new(moves: OwnMoves, watch: u64) -> Self {
         MoveAnnouncer(Some((moves, watch)))
     }

@@ -1,8 +1,8 @@
 //! The kind `password`: creates a random password once, stores it, and sends it to other resources.
 //!
-//! It watches nothing, because its file is in the agent's state directory. No log, error or debug
-//! output shows the password. If a stored password cannot be read, the resource reports an error
-//! and does not replace it.
+//! The resource watches nothing, because its file is in the agent's state directory. No log, error
+//! or debug output shows the password. If a stored password cannot be read, the resource reports an
+//! error and does not replace the password.
 
 use std::fmt;
 use std::io::Read;
@@ -17,7 +17,8 @@ use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, W
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
 
-/// The characters of a password. No shell, file format or keyboard changes them.
+/// The characters of a password. Letters and digits are safe in every shell and file format, and on
+/// every keyboard.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
 /// Random bytes with this value or a higher one are discarded, because they would make the first
@@ -35,7 +36,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "saved",
         ty: FieldType::Bool,
-        doc: "keep the password after a restart (default); otherwise, each start creates a new one",
+        doc: "keep the password across restarts (default: true); if false, each start of the \
+              agent creates a new password",
     },
 ];
 
@@ -58,7 +60,7 @@ struct Password {
     id: ResourceId,
     length: usize,
     saved: bool,
-    /// The password that this process created or read, if it is not stored anywhere else.
+    /// The password, if `saved` is false. It then exists only in memory.
     made: Mutex<Option<String>>,
 }
 
@@ -73,7 +75,7 @@ impl fmt::Debug for Password {
 enum Action {
     /// The existing password is valid and stays.
     Keep(String),
-    /// A new password is needed, for this reason.
+    /// A new password is needed. The text describes the change.
     Make(&'static str),
     /// The file does not contain a password.
     Damaged,

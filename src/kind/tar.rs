@@ -1,8 +1,8 @@
 //! The kind `tar`: an archive of files and directories.
 //!
-//! Equal inputs always give equal bytes: entries are sorted, and have neither owner nor time. So
-//! the archive is written only when it differs. The kind watches the archive and everything in its
-//! inputs. Links are stored as links.
+//! Equal inputs always give equal bytes: entries are sorted, and have a fixed owner and timestamp.
+//! So the archive is written only when it differs. The kind watches the archive and everything in
+//! its inputs. Links are stored as links.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -32,7 +32,7 @@ use crate::spec::Fields;
 /// The time of every entry: one second after the epoch, since some programs warn about zero.
 const TIME: u64 = 1;
 
-/// The reason why something cannot be stored in an archive.
+/// The error for a device, socket or pipe among the inputs.
 const NO_ENTRY: &str = "it is neither a file nor a directory nor a link; move it out of `inputs`";
 
 const FIELDS: &[FieldDef] = &[
@@ -44,13 +44,13 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "inputs",
         ty: FieldType::StrList,
-        doc: "paths of files and directories to store, each under the last part of its \
-              path; directories include their content",
+        doc: "paths of the files and directories to archive; each is stored under its base name, \
+              and directories include their content",
     },
     FieldDef {
         name: "format",
         ty: FieldType::Str,
-        doc: "`gnu` (the default) or `ustar`, which has no names longer than 255 bytes",
+        doc: "`gnu` (the default) or `ustar`, which limits names to 255 bytes",
     },
 ];
 
@@ -58,7 +58,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["inputs"],
-    // It can read every file that the agent can read.
+    // The kind is powerful because it can read every file that the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,
@@ -165,7 +165,7 @@ impl Tar {
                 || name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes()))
     }
 
-    /// Stores one entry and returns the names in it, sorted.
+    /// Adds one entry to the archive. For a directory, returns the sorted names of its entries.
     fn append(
         &self,
         builder: &mut Builder<&mut dyn Write>,

@@ -1,5 +1,6 @@
-//! The kind `test`: tries out graph files, sending and receiving. It has a field of each type,
-//! fails on request, sends known values, and changes nothing.
+//! The kind `test`: a dummy resource for testing graph files and the passing of values between
+//! resources. It has a field of each type, fails on request, sends known values, and changes
+//! nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ const fn field(name: &'static str, ty: FieldType, doc: &'static str) -> FieldDef
 }
 
 const FIELDS: &[FieldDef] = &[
-    field("bool", FieldType::Bool, "a truth value"),
+    field("bool", FieldType::Bool, "a boolean"),
     field("str", FieldType::Str, "a text"),
     field("anotherstr", FieldType::Str, "another text"),
     field("int", FieldType::Int, "a whole number of 64 bits"),
@@ -37,13 +38,13 @@ const FIELDS: &[FieldDef] = &[
     field("validate_bool", FieldType::Bool, "true makes the resource invalid"),
     field("validate_error", FieldType::Str, "makes the resource invalid, with this error"),
     field("send_value", FieldType::Str, "the value to send as `hello`"),
-    field("expect_recv", FieldType::StrList, "fields that have to be set when it runs"),
+    field("expect_recv", FieldType::StrList, "fields that have to be set when the resource runs"),
     field("only_show", FieldType::StrList, "the fields to show in the log; default: all"),
     field("comment", FieldType::Str, "a remark for people; it has no effect"),
 ];
 
 const SENDS: &[FieldDef] = &[
-    field("hello", FieldType::Str, "what `send_value` holds"),
+    field("hello", FieldType::Str, "the value of `send_value`"),
     field("answer", FieldType::Int, "always 42"),
 ];
 
@@ -83,7 +84,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Double { id: id.clone(), shown, missing, hello }) as Arc<dyn Resource>)
 }
 
-/// Names of fields.
+/// Reads a list of field names, and rejects names that this kind does not have.
 fn names(list: &'static str, reader: &mut Reader) -> BTreeSet<String> {
     let names: BTreeSet<String> = reader.list(list).unwrap_or_default().into_iter().collect();
     for name in names.iter().filter(|name| !FIELDS.iter().any(|field| field.name == **name)) {

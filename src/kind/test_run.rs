@@ -12,7 +12,7 @@ use crate::spec::Value;
 use crate::store::Store;
 use crate::store::memory::MemoryStore;
 
-/// Fields as in a file.
+/// Pairs of a field name and its value.
 pub(super) type Given<'a> = &'a [(&'a str, Value)];
 
 /// Builds a resource from text fields.
@@ -83,7 +83,7 @@ pub(super) fn changed(result: Result<Outcome, String>) -> String {
     }
 }
 
-/// The description of a change that was not allowed.
+/// The description of a change that a dry run would make.
 pub(super) fn would_change(result: Result<Outcome, String>) -> String {
     match result {
         Ok(Outcome::WouldChange(words)) => words,

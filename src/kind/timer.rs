@@ -1,8 +1,8 @@
-//! The kind `timer`: a tick every so many seconds. Each tick counts as a change, so a notifying
-//! edge from it runs other resources again.
+//! The kind `timer`: ticks at a fixed interval. Each tick counts as a change, so the resources that
+//! the timer notifies run again.
 //!
-//! A refresh counts as an extra tick. The first tick comes one interval after the start, whatever
-//! the time of day.
+//! A refresh counts as an extra tick. The first tick comes one interval after the start. Ticks are
+//! not aligned to the time of day.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Takes the place of a resource that still lacks a value from another resource.
+//! A substitute for a resource that is still waiting for a value from another resource.
 //!
 //! Without this substitute, the resource would run with incomplete settings. For instance, a `kv`
 //! without its value would remove its key.
@@ -10,16 +10,17 @@ use async_trait::async_trait;
 use super::{Context, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
-/// The substitute while `field` lacks the value that `from` sends under `key`.
+/// The substitute for a resource whose `field` waits for `from` to send the value `key`.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
-        "`{field}` comes from {from}, which has not sent `{key}` yet; check its state, or set an \
-         initial `{field}`"
+        "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
+         an initial `{field}`"
     );
     Arc::new(Unfilled { why })
 }
 
-/// The substitute while `from` has a value under `key` but does not send it, for the reason `why`.
+/// The substitute for a resource whose sender `from` cannot send the value `key`. `why` is the
+/// reason.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     Arc::new(Unfilled { why: format!("`{field}` comes from {from}, whose `{key}` {why}") })
 }

@@ -1,6 +1,7 @@
-//! The kind `value`: sends the value that it has from the file or from another resource.
+//! The kind `value`: sends a value to other resources. The value comes from the graph file or from
+//! another resource.
 //!
-//! It watches nothing, and a refresh passes through it.
+//! The resource watches nothing, and passes each refresh on to the resources that it notifies.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::spec::{Fields, Value};
 const FIELDS: &[FieldDef] = &[FieldDef {
     name: "any",
     ty: FieldType::Str,
-    doc: "the value, as text; without it, nothing is sent",
+    doc: "the value, as text; without this field, nothing is sent",
 }];
 
 const SENDS: &[FieldDef] = &[

@@ -1,6 +1,6 @@
 //! The fields of `exec`, and the settings that are built from them.
 //!
-//! Fields that contradict each other or have no effect are mistakes.
+//! Fields that contradict each other or have no effect are reported as errors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,11 +30,12 @@ const fn list(name: &'static str, doc: &'static str) -> FieldDef {
 pub(super) const FIELDS: &[FieldDef] = &[
     text(
         "cmd",
-        "the command; default: the name; split at white space unless `args` or `shell` is set",
+        "the command, split at white space unless `args` or `shell` is set; default: the resource \
+         name",
     ),
     list("args", "arguments, passed unchanged; `cmd` is then only the program"),
     text("shell", "runs `cmd` as `SHELL -c CMD`, for instance `/bin/sh`"),
-    text("cwd", "absolute directory to run in"),
+    text("cwd", "the working directory, as an absolute path"),
     FieldDef {
         name: "env",
         ty: FieldType::StrMap,
@@ -48,9 +49,9 @@ pub(super) const FIELDS: &[FieldDef] = &[
     text("sig", "the signal that a command gets before it is killed; default: `SIGTERM`"),
     text(
         "user",
-        "the user for all commands, by name or number, with only its primary group; needs root",
+        "run all commands as this user (name or ID), without supplementary groups; needs root",
     ),
-    text("group", "the group for all commands, by name or number; needs root"),
+    text("group", "run all commands with this group (name or ID); needs root"),
     FieldDef {
         name: "refreshonly",
         ty: FieldType::Bool,
@@ -69,18 +70,20 @@ pub(super) const FIELDS: &[FieldDef] = &[
     text("nifcwd", "like `cwd`, for `nifcmd`"),
     text(
         "creates",
-        "absolute path; the command runs only if the path is missing, and again after its removal",
+        "absolute path; the command runs only if the path is missing, and runs again if the path \
+         is removed",
     ),
     list(
         "mtimes",
-        "absolute paths of files; the command runs if one has changed since its last run",
+        "absolute paths of files; the command runs if any of them has changed since the command \
+         last ran",
     ),
-    text("donecmd", "runs after the command has succeeded; must succeed, too"),
+    text("donecmd", "a command to run after `cmd` has succeeded; if it fails, the resource fails"),
     text("doneshell", "like `shell`, for `donecmd`"),
     text("donecwd", "like `cwd`, for `donecmd`"),
     text(
         "watchcmd",
-        "keeps running; the resource runs when this command prints a line or exits with 0",
+        "a long-running command; whenever it prints a line or exits with 0, the resource runs",
     ),
     text("watchshell", "like `shell`, for `watchcmd`"),
     text("watchcwd", "like `cwd`, for `watchcmd`"),
@@ -93,7 +96,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     text("send_stderr", "the value to send as `stderr` if guards have prevented all runs so far"),
 ];
 
-/// The values that a run sends.
+/// The values that an `exec` can send to other resources.
 pub(super) const SENDS: &[FieldDef] = &[
     text("output", "standard output and standard error of the command, in the order of arrival"),
     text("stdout", "standard output of the command"),
@@ -181,7 +184,7 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
 }
 
 /// Reads a secondary command, such as a guard. It has the settings of the main command, but its own
-/// directory.
+/// working directory.
 fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
     let cwd = reader.absolute(part.cwd);
     reader.need(&[part.shell, part.cwd], part.cmd);
@@ -192,7 +195,7 @@ fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
     };
     if line.program.is_empty() {
         let message = format!("`{}` contains no program", part.cmd);
-        reader.refuse(part.cmd, message, "write the command to run, or remove it");
+        reader.refuse(part.cmd, message, "write the command to run, or remove the field");
     }
     Some(Line { cwd, program: line.program, args: line.args, ..settings.clone() })
 }
@@ -218,7 +221,8 @@ fn env(reader: &mut Reader) -> BTreeMap<String, String> {
             reader.refuse(
                 "env",
                 message,
-                "names cannot contain `=`, and neither names nor values a NUL byte",
+                "a name must not be empty or contain `=`; names and values must not contain a NUL \
+                 byte",
             );
         }
     }

@@ -1,5 +1,5 @@
-//! Decides whether the guards of an `exec` allow its command. A guard that was killed gives no
-//! result.
+//! Decides whether the guards of an `exec` allow its command. If a signal kills a guard, the run
+//! fails.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use super::super::process::{Ended, Line};
 /// The modification times of files, in nanoseconds of the system clock.
 pub(super) type Times = BTreeMap<PathBuf, i128>;
 
-/// The outputs of `ifcmd` that mean that the command is not needed.
+/// If `ifcmd` prints one of these texts, the main command is skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Equals {
     pub(super) output: Option<String>,
@@ -17,7 +17,7 @@ pub(super) struct Equals {
 }
 
 impl Equals {
-    /// Whether the command printed one of these texts, apart from a final line break.
+    /// Whether `ifcmd` printed one of these texts. A final line break is ignored.
     fn matches(&self, ended: &Ended) -> bool {
         let same = |wanted: &Option<String>, printed: Option<&str>| match (wanted, printed) {
             (Some(wanted), Some(printed)) => {
@@ -43,8 +43,8 @@ fn code(line: &Line, ended: &Ended) -> Result<i32, String> {
     ended.code.ok_or_else(|| format!("guard: {}", ended.describe(line)))
 }
 
-/// Whether a file has changed since the last run, whose times are `last`. A file that is new in the
-/// list counts as changed.
+/// Whether a file has changed since the last run. `last` holds the modification times at that run.
+/// A file that is new in the list counts as changed.
 pub(super) fn is_newer(now: &Times, last: &Times) -> bool {
     now.iter().any(|(path, time)| last.get(path).is_none_or(|before| time > before))
 }

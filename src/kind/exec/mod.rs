@@ -1,8 +1,10 @@
-//! The kind `exec`: runs a command if its guards allow it. Without a guard, the command runs at the
-//! start, at each watched event, and when a notifying edge refreshes it.
+//! The kind `exec`: runs a command if its guards allow it. Without a guard, the command runs when
+//! the resource starts, when a watch reports an event, and when an edge with `notify` refreshes the
+//! resource.
 //!
-//! It watches `creates`, `mtimes`, `watchfiles`, and the output of `watchcmd`. Without a shell, the
-//! command is split at white space, and quotes have no meaning. `args` are passed unchanged.
+//! The resource watches `creates`, `mtimes`, `watchfiles`, and the output of `watchcmd`. Without a
+//! shell, the command is split at white space, and quotes have no meaning. `args` are passed
+//! unchanged.
 
 mod fields;
 mod guard;
@@ -78,7 +80,8 @@ impl Settings {
         self.start(line, cx).await.map_err(|why| format!("guard: {why}"))
     }
 
-    /// Whether the guards allow the command. `times` are the times of the files in `mtimes`.
+    /// Whether the guards allow the command. `times` are the modification times of the files in
+    /// `mtimes`.
     async fn allowed(&self, cx: &Context, times: &Times) -> Result<bool, String> {
         if self.refresh_only && !cx.refresh {
             return Ok(false);
@@ -119,7 +122,7 @@ impl Settings {
         }
     }
 
-    /// The times of the files in `mtimes`.
+    /// The modification times of the files in `mtimes`.
     async fn times(&self) -> Result<Times, String> {
         if self.mtimes.is_empty() {
             return Ok(Times::new());
@@ -132,7 +135,7 @@ impl Settings {
         Outcome::WouldChange(format!("`{}` run", self.command))
     }
 
-    /// Runs the command and `donecmd`, and saves the times of `mtimes`.
+    /// Runs the command and `donecmd`, and saves the modification times of the files in `mtimes`.
     async fn perform(&self, cx: &Context, times: Times) -> Result<Ended, String> {
         let ended = self.start(&self.command, cx).await?;
         if ended.code != Some(0) {
@@ -176,7 +179,8 @@ impl Exec {
     }
 }
 
-/// Reads or writes the stored times of this resource, on the thread pool for blocking work.
+/// Reads or writes the file that stores the `mtimes` timestamps, on the thread pool for blocking
+/// work.
 async fn on_note<T: Send + 'static>(
     cx: &Context,
     id: &ResourceId,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::guard::Times;
 use crate::kind::atomic_write::{reason, write_state};
 
-/// The current times of the files. The error names a missing file.
+/// The current modification times of the files. Fails if a file is missing.
 pub(super) fn look(paths: &[PathBuf]) -> Result<Times, String> {
     let time = |path: &PathBuf| match std::fs::metadata(path) {
         Ok(found) => {
@@ -27,7 +27,8 @@ pub(super) fn look(paths: &[PathBuf]) -> Result<Times, String> {
     paths.iter().map(time).collect()
 }
 
-/// The times at the last run. Empty if there was no run or the stored times are damaged.
+/// The modification times at the last run. Empty if there was no run or the stored times are
+/// damaged.
 pub(super) fn load(note: &Path) -> Result<Times, String> {
     let text = match std::fs::read(note) {
         Ok(text) => text,
@@ -38,7 +39,7 @@ pub(super) fn load(note: &Path) -> Result<Times, String> {
     Ok(pairs.into_iter().collect())
 }
 
-/// Stores the times of a run.
+/// Stores the modification times for the next run to compare with.
 pub(super) fn save(note: &Path, times: &Times) -> Result<(), String> {
     let pairs: Vec<(&PathBuf, &i128)> = times.iter().collect();
     let text = serde_json::to_vec(&pairs).map_err(|error| error.to_string())?;

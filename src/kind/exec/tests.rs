@@ -40,7 +40,7 @@ async fn pid_in(path: &std::path::Path) -> Pid {
     tokio::time::timeout(PATIENCE, read).await.unwrap()
 }
 
-/// Waits until the process has ended. A process that only init has to reap counts as ended.
+/// Waits until the process has ended. A zombie counts as ended.
 async fn gone(pid: Pid) {
     let running = || {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -118,7 +118,7 @@ async fn arguments_are_not_logged() {
     let id = crate::ident::ResourceId::new("exec", "x");
     let given = [("cmd".to_owned(), text("false hunter2"))].into();
     let exec = super::KIND.build(&id, &given).unwrap();
-    assert!(format!("{exec:?}").contains("hunter2"), "it is run with it");
+    assert!(format!("{exec:?}").contains("hunter2"), "the command includes the argument");
     let failed = message(exec.run(&context()).await);
     assert_eq!(failed, "`false` exited with code 1; it printed nothing");
 }
@@ -225,7 +225,7 @@ async fn process_group_that_ignores_sigterm_is_killed() {
 async fn whole_process_group_has_time_to_clean_up_on_cancel() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
-    // The leader ends immediately, but its child needs some time.
+    // The leader of the process group exits immediately, but its child needs some time.
     let child = format!(
         "trap 'sleep 0.3; echo > {}; exit' TERM; echo > {}; while :; do sleep 0.05; done",
         path("cleaned"),
@@ -247,7 +247,7 @@ async fn whole_process_group_has_time_to_clean_up_on_cancel() {
     tokio::time::timeout(PATIENCE, wait).await.unwrap();
     cancel.cancel();
     assert!(run.await.unwrap().unwrap_err().contains("cancelled"));
-    assert!(dir.path().join("cleaned").exists(), "it was killed while it cleaned up");
+    assert!(dir.path().join("cleaned").exists(), "the child was killed during its cleanup");
 }
 
 #[tokio::test]
@@ -273,7 +273,7 @@ async fn cancelled_run_leaves_no_processes() {
     let exec = build("exec", &cmd, &[("shell", "/bin/sh")]).unwrap();
     let cx = context();
     let pid = tokio::select! {
-        result = exec.run(&cx) => panic!("it ended: {result:?}"),
+        result = exec.run(&cx) => panic!("the run ended: {result:?}"),
         pid = pid_in(&note) => pid,
     };
     gone(pid).await;
@@ -307,7 +307,7 @@ async fn daemon_that_prints_later_keeps_running() {
     std::fs::write(&begun, "").unwrap();
     let deadline = Instant::now() + PATIENCE;
     while !said.exists() {
-        assert!(Instant::now() < deadline, "its first output killed it");
+        assert!(Instant::now() < deadline, "the daemon died when it first printed");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

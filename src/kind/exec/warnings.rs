@@ -5,7 +5,7 @@ use super::super::fields::{Reader, mistake};
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
-/// The commands, each with the field that passes it to a shell.
+/// Pairs of a command field and the field that sets the shell for that command.
 const COMMANDS: [(&str, &str); 5] = [
     ("cmd", "shell"),
     ("ifcmd", "ifshell"),

@@ -19,7 +19,7 @@ use crate::kind::directory::TEMPORARY;
 
 /// The source of the wanted content.
 pub(super) enum Material<'a> {
-    /// The content does not matter.
+    /// The resource does not manage the content.
     Any,
     Bytes(&'a [u8]),
     /// Several files, joined in order.
@@ -57,8 +57,8 @@ impl<'a> Material<'a> {
 
     /// The mode that the file gets from its sources if no mode is declared. A copy gets the
     /// permissions of its source. A new file made of fragments gets the permissions that all
-    /// fragments share. An existing file made of fragments only loses the read permissions that a
-    /// fragment lacks.
+    /// fragments share. An existing file made of fragments keeps its mode, minus any read
+    /// permission that a fragment lacks.
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,
@@ -93,7 +93,7 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// The content from its start, ready to be written.
+    /// Returns the content to write. A source file is rewound first.
     pub(super) fn filling<'m>(&'m mut self, job: &'m Job<'_>) -> io::Result<Filling<'m>> {
         match self {
             Material::Any | Material::Tree(_) => Ok(Filling::Bytes(&[])),
@@ -137,7 +137,7 @@ fn copy(path: &Path) -> Result<Material<'static>, Trouble> {
     Ok(Material::Read { content, mode })
 }
 
-/// The text of a template for this host.
+/// Renders a template for this host.
 fn fill(path: &Path, job: &Job<'_>) -> Result<Material<'static>, Trouble> {
     let shown = path.display();
     let (file, found) = open_source(path).map_err(|error| lacking("template", path, &error))?;
@@ -190,7 +190,7 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
 }
 
 /// The files in a directory, sorted by name. Hidden files are left out, because editors and the
-/// agent use such names for unfinished files.
+/// agent use hidden names for unfinished files.
 fn files_in(path: &Path) -> Result<Vec<PathBuf>, Trouble> {
     let cannot = |error: io::Error| lacking("fragment", path, &error);
     let mut files = Vec::new();

@@ -1,7 +1,7 @@
 //! Checks a path and changes it, on the calling thread.
 //!
-//! A symbolic link at the end of the path is not followed. A link on the way is not followed if
-//! another user may have created it. A cancelled run stops before the next step.
+//! A symbolic link at the end of the path is not followed. A link earlier in the path is not
+//! followed if another user may have created it. A cancelled run stops before the next step.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -23,7 +23,7 @@ use crate::kind::atomic_write::unlinked;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
 
-/// How many attempts there are if other programs change the path during the run.
+/// The maximum number of attempts if other programs change the path during the run.
 const TRIES: usize = 3;
 
 /// The mode of missing parent directories that are created.
@@ -35,7 +35,8 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         return Err("cancelled before it started".to_owned());
     }
     let (managed, mover, cancel) = (&cx.managed, &cx.mover, &cx.cancel);
-    // A tree takes long, so it shares no open directories with other runs.
+    // Processing a directory tree is slow, so such a run does not use the cache of open
+    // directories.
     let none = OpenDirectories::default();
     let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
@@ -136,8 +137,8 @@ fn refuse_managed(
     match managed_below(path, job.managed).first() {
         None => Ok(()),
         Some(other) => Err(Trouble::Failed(format!(
-            "{name}: cannot be replaced, because another resource manages {} in it; remove one \
-             of them from the graph",
+            "{name}: cannot be replaced, because another resource manages {} in it; remove one of \
+             the two resources from the graph",
             other.display()
         ))),
     }
@@ -201,7 +202,8 @@ fn observe(
     }
 }
 
-/// Looks up the IDs of the wanted owner and group. The error names the one that does not exist.
+/// Looks up the IDs of the wanted owner and group. The error names the user or group that does not
+/// exist.
 fn resolve(wanted: &Wanted) -> Result<Ids, String> {
     let uid = wanted.owner.as_deref().map(user_id).transpose()?;
     let gid = wanted.group.as_deref().map(group_id).transpose()?;
@@ -326,7 +328,8 @@ fn make_parents(at: ConfinedPath<'_>) -> io::Result<OwnedFd> {
     Ok(here)
 }
 
-/// The error in words, with the next step. If a parent directory is missing, the message names it.
+/// The error message for a failed action, with advice. If a parent directory is missing, the
+/// message names that directory.
 fn explain(path: &Path, name: &str, action: &Action, error: &io::Error) -> String {
     if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         && let Some(reason) = blocked_parent(path)
@@ -347,7 +350,7 @@ fn explain(path: &Path, name: &str, action: &Action, error: &io::Error) -> Strin
     format!("{name}: {failed}: {}{}", os_reason(error), remedy(path, error))
 }
 
-/// The first parent of `path` that is missing or is not a directory, with the next step.
+/// The error message for the first ancestor of `path` that is missing or is not a directory.
 fn blocked_parent(path: &Path) -> Option<String> {
     let mut ancestors: Vec<&Path> = path.ancestors().skip(1).collect();
     ancestors.reverse();

@@ -67,14 +67,14 @@ pub(super) fn wanted(
     Ok((path, wanted))
 }
 
-/// The wanted location.
+/// The managed path, whether it is a directory, and its wanted state.
 struct Spot<'a> {
     path: &'a Path,
     directory: bool,
     state: State,
 }
 
-/// The resulting path. Reports mistakes in the fields that it is made from.
+/// Builds the path from the name, `path`, `dirname` and `basename`, and reports mistakes in them.
 fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) -> String {
     if let Some(dirname) = text(fields, "dirname").filter(|dir| !dir.ends_with('/')) {
         let message = format!("`dirname` is `{dirname}`, which does not end in a slash");
@@ -86,7 +86,11 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
     }
     let path = result_path(id.name(), fields);
     if let Some(message) = too_long(&path) {
-        errors.push(FieldError { field: None, message, help: Some("choose a shorter one".into()) });
+        errors.push(FieldError {
+            field: None,
+            message,
+            help: Some("choose a shorter path".into()),
+        });
         // Return a placeholder path that causes no further messages.
         return if path.ends_with('/') { "/long/".to_owned() } else { "/long".to_owned() };
     }
@@ -130,7 +134,9 @@ fn check_mode(fields: &Fields, errors: &mut Vec<FieldError>) -> Option<u32> {
         _ => {
             let message = format!("`mode` is `{mode}`, which is not an octal mode up to 7777");
             let help = match super::warnings::meant_mode(mode) {
-                Some(meant) => format!("{mode} is {meant} in decimal: write `mode: \"{meant}\"`"),
+                Some(meant) => {
+                    format!("decimal {mode} is octal {meant}: write `mode: \"{meant}\"`")
+                }
                 None => "write octal digits, for instance `0644`".to_owned(),
             };
             errors.push(mistake("mode", message, &help));
@@ -150,12 +156,12 @@ fn check_content(
     let bytes = content.bytes().len();
     if bytes > CONTENT_MAX {
         let message = format!("`content` has {bytes} bytes; at most {CONTENT_MAX} are possible");
-        errors.push(mistake("content", message, "copy large files in another way"));
+        errors.push(mistake("content", message, "copy large files with `source`"));
     }
     Some(content)
 }
 
-/// Mistakes that can occur with every field that sets the content.
+/// Rejects the content field `name` on a directory or together with `state: absent`.
 fn check_filled(name: &'static str, directory: bool, state: State, errors: &mut Vec<FieldError>) {
     if directory {
         let help = format!("remove the slash at the end of the path, or remove `{name}`");
@@ -178,13 +184,13 @@ fn check_fragments(
     if paths.is_empty() {
         refuse(
             "`fragments` is empty".to_owned(),
-            "name files, or write `content: \"\"` for an empty one",
+            "name files, or write `content: \"\"` for an empty file",
         );
     }
     let mut fragments = Vec::new();
     for path in &paths {
         if let Some(message) = too_long(path) {
-            refuse(format!("`fragments`: {message}"), "choose a shorter one");
+            refuse(format!("`fragments`: {message}"), "choose a shorter path");
             continue;
         }
         if !path.starts_with('/') {
@@ -215,7 +221,7 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
     }
     let mut refuse = |message: String, help: &str| errors.push(mistake("source", message, help));
     if let Some(message) = too_long(source) {
-        refuse(format!("`source`: {message}"), "choose a shorter one");
+        refuse(format!("`source`: {message}"), "choose a shorter path");
         return None;
     }
     if !source.starts_with('/') {
@@ -225,20 +231,23 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
     let clean = clean_path(source);
     match (spot.directory, source.ends_with('/')) {
         (true, false) => refuse(
-            format!("the path is a directory, and `source` is the file `{source}`"),
+            format!("the path is a directory, but `source` is the file `{source}`"),
             &format!(
                 "write `{source}/` if it is a directory, or remove the slash at the end of the path"
             ),
         ),
         (false, true) => refuse(
-            format!("`source` is the directory `{source}`, and the path is a file"),
+            format!("`source` is the directory `{source}`, but the path is a file"),
             "end the path with a slash, and add `recurse: true`",
         ),
         (true, true) if !flag(fields, "recurse") => {
             refuse("a directory as `source` needs `recurse`".to_owned(), "add `recurse: true`")
         }
         (true, true) if clean.starts_with(spot.path) || spot.path.starts_with(&clean) => refuse(
-            format!("`source` is `{source}`, which contains the copy or lies in it"),
+            format!(
+                "the source `{source}` overlaps the managed directory; neither may be inside the \
+                 other"
+            ),
             "choose another path for one of them",
         ),
         (false, false) if clean == spot.path => refuse(
@@ -261,7 +270,7 @@ fn check_template(
     let mut refuse = |message: String, help: &str| errors.push(mistake("template", message, help));
     let clean = clean_path(path);
     if let Some(message) = too_long(path) {
-        refuse(format!("`template`: {message}"), "choose a shorter one");
+        refuse(format!("`template`: {message}"), "choose a shorter path");
     } else if !path.starts_with('/') {
         let message = format!("`template` is `{path}`, which is not absolute");
         refuse(message, "give a path that starts with a slash");
@@ -320,8 +329,8 @@ fn check_recurse(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>)
         if given && !spot.directory && !makes_room {
             refuse(
                 name,
-                &format!("`{name}` is for directories, and the path has no slash at its end"),
-                "end the path with a slash, or remove it",
+                &format!("`{name}` is for directories, but the path does not end in a slash"),
+                "end the path with a slash, or remove this field",
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The settings and services for one run of a `file`, and the reasons why it may fail.
+//! The settings and services for one run of a `file`, and the reasons why a run may fail.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph};
 /// The settings and services for one run.
 pub(super) struct Job<'a> {
     pub(super) apply: bool,
-    /// This host, and its labels once they are known.
+    /// The name of this host. `labels` is `None` until the host's labels are known.
     pub(super) host: &'a HostName,
     pub(super) labels: Option<&'a BTreeMap<String, String>>,
     pub(super) managed: &'a PathsInGraph,

@@ -1,7 +1,7 @@
 //! Copies the content of a directory, and removes entries that should not be in the copy.
 //!
-//! It does not start if the source is missing, if source and copy contain each other, or if an
-//! empty source would remove everything.
+//! Nothing is changed if the source is missing, if source and destination overlap, or if `purge`
+//! with an empty source would remove everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -29,7 +29,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Lists a source. If it is missing, the error is [`Trouble::Lacking`].
+    /// Lists a source directory. If the directory is missing, the error is [`Trouble::Lacking`].
     pub(super) fn open(path: &Path, job: &Job<'_>) -> Result<Self, Trouble> {
         let shown = format!("{}/", path.display());
         let cannot = |error: io::Error| match error.kind() {
@@ -54,7 +54,7 @@ impl Source {
 /// The wanted content of a directory.
 pub(super) struct Mirror<'a> {
     pub(super) path: &'a Path,
-    /// The directory, if it is there.
+    /// The managed directory, if it exists.
     pub(super) place: Option<DirEntry<'a>>,
     pub(super) source: Option<Source>,
     pub(super) purge: bool,
@@ -112,29 +112,30 @@ impl Mirror<'_> {
         Ok(tree::describe(&steps))
     }
 
-    /// Rejects a source that lies in its own copy, or the reverse. The copy would grow forever, or
-    /// a purge would remove the source.
+    /// Rejects a source that overlaps the managed directory: the copy would grow forever, or a
+    /// purge would remove the source. Also rejects an empty source with `purge`.
     fn refuse(&self) -> Result<(), Trouble> {
         let Some(source) = &self.source else { return Ok(()) };
         let shown = source.path.display();
         if self.purge && source.wants.is_empty() {
             return Err(Trouble::Failed(format!(
-                "the source {shown}/ is empty, and `purge` would remove everything; fill it, or \
-                 remove `purge`"
+                "the source {shown}/ is empty, and `purge` would remove everything; add files to \
+                 the source, or remove `purge`"
             )));
         }
         if let (Ok(from), Ok(to)) = (fs::canonicalize(&source.path), fs::canonicalize(self.path))
             && (from.starts_with(&to) || to.starts_with(&from))
         {
             return Err(Trouble::Failed(format!(
-                "the source {shown}/ contains its copy or lies in it; choose another path"
+                "the source {shown}/ overlaps the managed directory; neither may be inside the \
+                 other"
             )));
         }
         Ok(())
     }
 }
 
-/// The paths below a directory that other resources manage, compared as declared.
+/// The paths below `path` that other resources manage. Symbolic links are not resolved.
 fn lexically_below(path: &Path, managed: &PathsInGraph) -> BTreeSet<PathBuf> {
     let below = managed.paths().range(path.to_path_buf()..);
     below
@@ -145,7 +146,8 @@ fn lexically_below(path: &Path, managed: &PathsInGraph) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-/// Like [`lexically_below`], but also includes paths that lead here through links.
+/// Like [`lexically_below`], but also includes paths that lead into the directory through symbolic
+/// links.
 pub(super) fn managed_below(path: &Path, managed: &PathsInGraph) -> BTreeSet<PathBuf> {
     let mut all = lexically_below(path, managed);
     let Ok(real) = fs::canonicalize(path) else { return all };
@@ -213,7 +215,8 @@ fn bounded(base: &Path, entries: usize) -> Result<(), Trouble> {
     )))
 }
 
-/// The existing entries. Directories in which nothing is wanted are not read.
+/// Lists the existing entries of the managed directory. A subdirectory is read only if it is in the
+/// source or contains paths of other resources.
 fn list_there(
     base: &Path,
     root: &mut Root,
@@ -237,8 +240,8 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // Check for a bind mount only if the directory may be removed. A wanted directory
-                // may be a mount point.
+                // Check for a bind mount only if the directory may be removed. A directory that is
+                // also in the source is allowed to be a mount point.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));
@@ -323,7 +326,8 @@ fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
     failed(&base.join(step.path()), doing, error)
 }
 
-/// An error at a path. If other programs caused it by changing the tree, the run tries again.
+/// Converts an I/O error at a path. If other programs caused the error by changing the tree, the
+/// run tries again.
 fn failed(path: &Path, doing: &str, error: &io::Error) -> Trouble {
     let text = format!("{}: cannot {doing}: {}", path.display(), os_reason(error));
     let raced = [Errno::ENOENT, Errno::ENOTDIR, Errno::EEXIST, Errno::ENOTEMPTY, Errno::ELOOP];

@@ -1,16 +1,16 @@
-//! The kind `file`: a file, a link or, with a trailing slash, a directory, with its content, owner,
-//! group and mode.
+//! The kind `file`: manages the content, owner, group and mode of a file, link or directory. A
+//! trailing slash in the path means a directory.
 //!
 //! A missing file with declared content is created. A missing file without content and without
-//! `state` is an error. These fields allow more:
+//! `state` is an error. Other changes must be enabled with a field:
 //!
-//! - `parents` makes missing directories above it;
+//! - `parents` creates missing parent directories;
 //! - `recurse` removes a directory that is not empty;
 //! - `purge` removes unwanted entries of a directory;
 //! - `force` replaces a directory by a file, or the reverse.
 //!
-//! A symbolic link at the end of the path or below it is never followed. A link on the way is not
-//! followed if another user may have created it.
+//! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
+//! earlier in the path is not followed if another user may have created it.
 
 mod content;
 mod effects;
@@ -46,33 +46,34 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "path",
         ty: FieldType::Str,
-        doc: "absolute path; default: the name; a trailing slash means a directory",
+        doc: "absolute path, with a trailing slash for a directory; default: the resource name",
     },
     FieldDef {
         name: "dirname",
         ty: FieldType::Str,
-        doc: "replaces the directory part of the path; ends in a slash",
+        doc: "replaces the directory part of the path; must end in a slash",
     },
     FieldDef {
         name: "basename",
         ty: FieldType::Str,
-        doc: "replaces the last part of the path; does not start with a slash",
+        doc: "replaces the last part of the path; must not start with a slash",
     },
     FieldDef {
         name: "state",
         ty: FieldType::Str,
-        doc: "`exists`, `absent` or `undefined` (default: create it only if its content is set)",
+        doc: "`exists`, `absent` or `undefined` (the default, which creates the file only if its \
+              content is set)",
     },
     FieldDef {
         name: "content",
         ty: FieldType::Str,
-        doc: "the whole content; without it, the content is not changed",
+        doc: "the whole content; without this field, the content is not changed",
     },
     FieldDef {
         name: "source",
         ty: FieldType::Str,
-        doc: "the file or, with a trailing slash, the directory of this host to copy; with \
-              `symlink`, the target of the link",
+        doc: "the local file to copy, or a directory if it ends in a slash; with `symlink`, the \
+              target of the link",
     },
     FieldDef {
         name: "template",
@@ -83,7 +84,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "fragments",
         ty: FieldType::StrList,
-        doc: "files of this host to join, each starting on a new line; a path with a trailing \
+        doc: "local files to concatenate, each starting on a new line; a path with a trailing \
               slash adds all files in that directory, sorted by name",
     },
     FieldDef {
@@ -100,10 +101,14 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "force",
         ty: FieldType::Bool,
-        doc: "may replace a directory with a file or the reverse; a directory that is \
-              not empty also needs `recurse`",
+        doc: "allows replacing a directory with a file or the reverse; a directory that is not \
+              empty also needs `recurse`",
     },
-    FieldDef { name: "symlink", ty: FieldType::Bool, doc: "a symbolic link to `source`" },
+    FieldDef {
+        name: "symlink",
+        ty: FieldType::Bool,
+        doc: "makes the path a symbolic link to `source`",
+    },
     FieldDef {
         name: "parents",
         ty: FieldType::Bool,
@@ -119,8 +124,8 @@ const FIELDS: &[FieldDef] = &[
     },
 ];
 
-/// The largest content, in bytes. It is held in memory, and exported content passes through the
-/// store.
+/// The maximum size of the content, in bytes. The size is limited because content is held in
+/// memory, and exported content passes through the store.
 const CONTENT_MAX: usize = 16 << 20;
 
 /// The kind `file`.
@@ -145,7 +150,8 @@ fn inputs(fields: &Fields) -> &'static [&'static str] {
     }
 }
 
-/// The opposite of a file is its removal. A directory is removed only if it is empty.
+/// The fields that undo a `file`: the same path with `state: absent`. A directory is removed only
+/// if it is empty.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let places = ["path", "dirname", "basename"];
     let mut inverse = fields.clone();
@@ -196,7 +202,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
 
 #[derive(Debug)]
 struct File {
-    /// Clean and absolute, without a trailing slash.
+    /// The normalized absolute path, without a trailing slash.
     path: Arc<Path>,
     wanted: Wanted,
 }

@@ -8,8 +8,8 @@ use crate::spec::Fields;
 /// The path that a file resource of this name and these fields manages; a trailing slash means a
 /// directory.
 ///
-/// This is `path`, or else the name. `dirname` replaces its directory, and `basename` its last
-/// part.
+/// The result is the field `path`, or else the resource name. `dirname` replaces the directory
+/// part, and `basename` replaces the last part.
 pub fn result_path(name: &str, fields: &Fields) -> String {
     let path = text(fields, "path").unwrap_or(name);
     match (text(fields, "dirname"), text(fields, "basename")) {
@@ -20,8 +20,8 @@ pub fn result_path(name: &str, fields: &Fields) -> String {
     }
 }
 
-/// The shortest path with the same meaning. It has no empty parts and no `.`, and each `..` is
-/// removed together with the part before it.
+/// Normalizes a path. The result has no empty parts and no `.`, and each `..` is removed together
+/// with the part before it.
 pub fn clean(path: &str) -> String {
     if is_clean(path) {
         return path.to_owned();
@@ -48,8 +48,8 @@ pub fn clean(path: &str) -> String {
     }
 }
 
-/// Whether an absolute path is already in its shortest form, as most are. The result for `/` has no
-/// meaning.
+/// Whether an absolute path is already normalized, as most paths are. Returns false for `/`, which
+/// [`clean`] handles without this shortcut.
 fn is_clean(path: &str) -> bool {
     let Some(inside) = path.strip_prefix('/') else { return false };
     inside.split('/').all(|part| !matches!(part, "" | "." | ".."))
@@ -60,8 +60,7 @@ pub(super) fn clean_path(path: &str) -> PathBuf {
     PathBuf::from(clean(path))
 }
 
-/// The last part, with a slash if the path ends in one. Empty for the root directory, so `/` gives
-/// `/`.
+/// The last part of a path, including a trailing slash. The result for `/` is `/`.
 fn base_part(path: &str) -> String {
     let clean = clean(path);
     let base = clean.rsplit('/').next().unwrap_or_default();

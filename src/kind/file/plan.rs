@@ -1,8 +1,8 @@
 //! Decides which changes one path needs, given its current state.
 //!
-//! Objects that may contain undeclared data are removed or replaced only with `force` or `recurse`:
-//! a directory where a file is wanted, a file where a directory is wanted, and a directory that is
-//! not empty.
+//! Three changes could destroy unmanaged data, so they need `force` or `recurse`: replacing a
+//! directory with a file, replacing a file with a directory, and removing a directory that is not
+//! empty.
 
 use std::path::PathBuf;
 
@@ -34,24 +34,24 @@ pub(super) enum State {
 /// The wanted content of the path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Body {
-    /// The content does not matter.
+    /// The resource does not manage the content.
     Any,
     /// A file with this content.
     Content(Declared),
-    /// A file with the content of this file.
+    /// A copy of the file at this path.
     Copy(PathBuf),
     /// A file with the text of this template, filled in for this host.
     Template(PathBuf),
     /// A file with the contents of these files, joined in order.
     Fragments(Vec<Fragment>),
-    /// A link with this target, stored unchanged.
+    /// A link with this target. The target is not normalized.
     Link(PathBuf),
     /// A directory with the content of the source, if there is one. With `purge`, all other entries
     /// are removed.
     Tree { source: Option<PathBuf>, purge: bool },
 }
 
-/// Declared content. It shares the fields of the resource, which avoids a second copy.
+/// The value of `content`. Holds the resource's shared fields, so that the text is not copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared(Fields);
 
@@ -67,12 +67,12 @@ impl Declared {
     }
 }
 
-/// A part of a file.
+/// One entry of `fragments`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fragment {
-    /// Clean and absolute.
+    /// The normalized absolute path.
     pub(super) path: PathBuf,
-    /// Whether it is a directory. It then stands for all files in it, sorted by name.
+    /// Whether the path is a directory. A directory stands for all its files, sorted by name.
     pub(super) directory: bool,
 }
 
@@ -169,7 +169,7 @@ pub(super) enum Observed {
         attributes: Attributes,
         same: bool,
     },
-    /// A device, a socket, a pipe.
+    /// A device, socket or named pipe.
     Special,
 }
 
@@ -178,12 +178,12 @@ pub(super) enum Observed {
 pub(super) enum Action {
     /// Creates the missing parent directories.
     MakeParents,
-    /// Creates a directory. Without a mode, it gets the default one.
+    /// Creates a directory. If no mode is given, the default mode applies.
     MakeDirectory(Rights),
-    /// Creates an empty file where nothing exists.
+    /// Creates an empty file at a path that does not exist yet.
     MakeFile(Rights),
     /// Replaces the existing object by a file with the wanted content. The new file keeps the owner
-    /// and mode of the old one, unless others are declared.
+    /// and mode of the old one, unless the resource declares them.
     Write {
         rights: Rights,
         new: bool,
@@ -211,14 +211,14 @@ impl Action {
     }
 }
 
-/// The reason why there is no safe plan. Messages show it after the path.
+/// Why the path cannot be changed safely. In messages, this text follows the path.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
     #[error("does not exist; to create it, add `state: exists`")]
     NothingCreates,
     #[error(
-        "is a directory; to manage it, end the path with a slash; to replace it, add `force: \
-         true`, and `recurse: true` if it is not empty"
+        "is a directory; to manage it, end the path with a slash; to replace it, add \
+         `force: true`, and also `recurse: true` if it is not empty"
     )]
     IsDirectory,
     #[error(
@@ -248,7 +248,7 @@ pub(super) enum Problem {
     NotEmptyFile,
 }
 
-/// The steps from the current state to the wanted one. Empty if all is right.
+/// The steps from the current state to the wanted state. Empty if no change is needed.
 pub(super) fn plan(
     observed: &Observed,
     wanted: &Wanted,
@@ -278,8 +278,8 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker who made it gains nothing. These replacements
-        // need no `force`, because they lose no more data than rewriting a file.
+        // The link itself is replaced, so a planted link cannot redirect the write. These
+        // replacements need no `force`, because they lose no more data than rewriting a file.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -327,8 +327,8 @@ pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
     Rights { ids, mode: mode.or(Some(there.mode)) }
 }
 
-/// The new mode of an existing file if its new content must be readable by fewer users. `None` if
-/// the mode can stay. `all` are the permissions that every part of the content allows.
+/// The mode of an existing file without the read permissions that `all` lacks. `None` if the mode
+/// stays the same. `all` holds the permissions that all fragments share.
 pub(super) fn narrowed(there: Attributes, all: u32) -> Option<u32> {
     let now = there.mode & MODE_MASK;
     let to = now & !(READ_BITS & !all);
@@ -366,8 +366,8 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Each step, with the removal that makes room for it. The removal waits until the replacement is
-/// completely written.
+/// Pairs each step with the removal that precedes it, if any. The caller can then delay the removal
+/// until the replacement is completely written.
 pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Action>, &Action)> {
     let room = |at: usize| at.checked_sub(1).and_then(|before| actions.get(before));
     let last = actions.len().saturating_sub(1);
@@ -378,7 +378,7 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
         .map(move |(at, action)| (room(at).filter(|before| before.removes()), action))
 }
 
-/// The steps in words, for people: `content written, mode set to 0644 (was 0600)`.
+/// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words: Vec<String> = actions.iter().map(|action| describe_one(action, wanted)).collect();
     words.join(", ")

@@ -1,4 +1,4 @@
-//! An open directory, and everything below it by relative path.
+//! Accesses the entries below an open directory by their relative paths.
 //!
 //! No symbolic link below the directory is followed, no matter who creates the link, or when. Each
 //! part of a path is opened relative to the directory before it. Nothing on another file system is
@@ -26,17 +26,18 @@ pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;
 /// An open directory. The handle stays valid if the directory is moved.
 pub(in crate::kind) struct Root {
     top: OwnedFd,
-    /// The file system that it lies on.
+    /// The device number of the directory's file system.
     pub(in crate::kind) device: u64,
-    /// The directory that was used last. Entries are sorted, so the next one is usually in the same
-    /// directory.
+    /// The directory that was used last. Entries are sorted, so the next entry is usually in the
+    /// same directory.
     last: Option<(PathBuf, OwnedFd)>,
-    /// Whether mount points below the directory are rejected, even those of the same file system.
+    /// Whether mount points below the directory are rejected, including bind mounts from the same
+    /// file system.
     stay: bool,
 }
 
 impl Root {
-    /// Opens a directory only for reading. A link on the way is followed unless another user may
+    /// Opens a directory only for reading. A link in the path is followed unless another user may
     /// have created it.
     pub(in crate::kind) fn source(path: &Path) -> io::Result<Self> {
         Root::of(directory::directory(path)?)
@@ -77,8 +78,8 @@ impl Root {
         done
     }
 
-    /// Visits everything in a directory, the deepest entries first, and removes it if `remove` is
-    /// set.
+    /// Visits all entries below a directory, deepest first. If `remove` is set, removes the entries
+    /// and the directory.
     fn sweep(&mut self, path: &Path, remove: bool, cancel: &CancellationToken) -> io::Result<()> {
         let mut open = vec![(path.to_path_buf(), self.all_names(path)?.into_iter())];
         while let Some((directory, names)) = open.last_mut() {
@@ -104,7 +105,7 @@ impl Root {
         Ok(())
     }
 
-    /// Whether this directory is a mount point, even one of the same file system.
+    /// Whether this directory is a mount point. A bind mount from the same file system counts, too.
     pub(in crate::kind) fn is_mount(&mut self, path: &Path) -> io::Result<bool> {
         let name = path.file_name().ok_or_else(|| io::Error::from(ErrorKind::InvalidInput))?;
         let dir = self.directory(path.parent().unwrap_or(Path::new("")))?;
@@ -114,8 +115,8 @@ impl Root {
         }
     }
 
-    /// The names in a directory, including the agent's own temporary files. Temporary files must
-    /// not prevent the removal of a directory.
+    /// The names in a directory, including the agent's own temporary files. To remove a directory,
+    /// the caller must remove those files, too.
     pub(in crate::kind) fn all_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let handle = openat(self.directory(path)?, ".", flags, Mode::empty())?;
@@ -126,8 +127,7 @@ impl Root {
         Ok(names?.into_iter().filter(|name| name != "." && name != "..").collect())
     }
 
-    /// Drops the directory that was used last. It may be gone, or another directory may have its
-    /// name.
+    /// Drops the cached directory handle, because that directory may have been removed or replaced.
     pub(in crate::kind) fn forget(&mut self) {
         self.last = None;
     }
@@ -163,8 +163,7 @@ impl Root {
     }
 }
 
-/// Opens a directory only for access to its entries. With `stay`, fails with `EBUSY` at a mount
-/// point.
+/// Opens a directory with `O_PATH`. With `stay`, fails with `EBUSY` at a mount point.
 fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> {
     let flags = passage() | OFlag::O_NOFOLLOW;
     if stay {
@@ -214,7 +213,7 @@ mod tests {
         root.at(ours).unwrap().make_file(super::super::plan::Ids::default(), None).unwrap();
         fs::rename(top.join("sub"), dir.path().join("moved")).unwrap();
         symlink(&out, top.join("sub")).unwrap();
-        // The directory that was opened before is still the same one.
+        // The cached handle still refers to the moved directory.
         root.at(ours).unwrap().remove_file().unwrap();
         assert!(!dir.path().join("moved/f").exists());
         root.forget();
@@ -248,8 +247,8 @@ mod tests {
         assert!(!dir.path().join("d").exists());
     }
 
-    /// Set in the second run of this test, which has a bind mount. The value is the directory with
-    /// the mount.
+    /// The test below runs itself again with a bind mount. This environment variable gives the
+    /// child process the directory that contains the mount.
     const BOUND: &str = "QUORATE_TEST_BOUND";
 
     /// Needs a user who may mount. The mount is in a separate namespace.

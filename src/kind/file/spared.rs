@@ -1,5 +1,5 @@
-//! Files that the first purge of a directory found and must not remove. They may belong to exports
-//! of other hosts that this host does not know yet.
+//! Protects the files that a directory contained before its first purge. The files may belong to
+//! exports that this host has not received yet.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -12,7 +12,7 @@ use super::tree::Step;
 use crate::ident::ResourceId;
 use crate::kind::atomic_write::{reason, state_file, write_state};
 
-/// The stored list for one directory, in the state directory.
+/// The list of protected files for one directory. The list is stored in the state directory.
 pub(super) struct Spared {
     note: PathBuf,
     directory: PathBuf,
@@ -25,8 +25,8 @@ impl Spared {
         Spared { note: state_file(state_dir, &id), directory: directory.to_owned() }
     }
 
-    /// All paths that must not be removed. The first time, these are all paths that `steps` would
-    /// remove. With `keep`, they are stored.
+    /// All paths that must not be removed. If no list is stored yet, returns the paths that `steps`
+    /// would remove, and stores them if `keep` is set.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {
@@ -67,7 +67,7 @@ impl Spared {
     }
 }
 
-/// Some of the names, and the number of the others.
+/// Formats the first three names, followed by "and N more" if there are more.
 fn shown(found: &BTreeSet<PathBuf>) -> String {
     const NAMED: usize = 3;
     let names = found.iter().take(NAMED).map(|path| format!("{:?}", path.display().to_string()));
@@ -78,7 +78,7 @@ fn shown(found: &BTreeSet<PathBuf>) -> String {
     }
 }
 
-/// Separates the names by NUL bytes, because they can contain any other byte.
+/// Separates the names by NUL bytes, because a name can contain any other byte.
 fn render(paths: &BTreeSet<PathBuf>) -> Vec<u8> {
     let lines = paths.iter().flat_map(|path| [path.as_os_str().as_bytes(), &[0]]);
     lines.collect::<Vec<_>>().concat()

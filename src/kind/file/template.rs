@@ -1,14 +1,14 @@
-//! Fills in a template for one host. The language is that of collect rules and exports.
+//! Fills in a template for one host. Collect rules and exports use the same template language.
 
 use std::collections::BTreeMap;
 
 use crate::ident::HostName;
 use crate::matching::{Scope, Template, ThisHost, Vars};
 
-/// The longest template. [`Template::new`] has the same limit.
+/// The maximum size of a template, in bytes. [`Template::new`] has the same limit.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// The text for this host, or why there is none. `labels` is `None` until they are known.
+/// Renders the template for this host. `labels` is `None` until the host's labels are known.
 pub(crate) fn fill(
     text: &[u8],
     host: &HostName,

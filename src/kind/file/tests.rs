@@ -18,7 +18,7 @@ use crate::spec::Value;
 mod beneath;
 mod sources;
 
-/// Text fields as in a file.
+/// Pairs of a field name and its value as text.
 type Texts<'a> = &'a [(&'a str, &'a str)];
 
 /// Builds a file resource from fields that are written as text. Commas separate the items of a
@@ -337,7 +337,7 @@ async fn missing_group_is_reported_by_name() {
     assert!(!scene.path("f").exists(), "nothing is half done");
 }
 
-/// Needs a user who may change the owner of files. For other users, this fails.
+/// Only root may change the owner of files. For other users, the test expects an error message.
 #[tokio::test]
 async fn owner_and_group_are_set_by_number_or_refused_in_words() {
     let scene = Scene::new();
@@ -424,7 +424,7 @@ async fn runs_open_a_directory_once_and_again_after_its_removal() {
     fs::remove_dir_all(scene.path("moved")).unwrap();
     fs::create_dir(scene.path("d")).unwrap();
     changed(scene.run("d/c", &content).await);
-    assert!(scene.path("d/c").exists(), "nothing can be written where it was");
+    assert!(scene.path("d/c").exists(), "the recreated directory is opened");
     fs::remove_dir_all(scene.path("d")).unwrap();
     let why = scene.refused("d/e", &content).await;
     assert!(why.contains("directory ~/d/ does not exist"), "{why}");

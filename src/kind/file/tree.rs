@@ -2,7 +2,7 @@
 //!
 //! Paths are relative to that directory. Unwanted entries are removed only with `purge`. A file
 //! replaces a directory, or the reverse, only with `force`. Paths that another resource manages or
-//! that lie on another file system stay unchanged.
+//! that are on another file system stay unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ pub(super) enum Form {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Want {
     pub(super) form: Form,
-    /// Its permissions. Not used for a link.
+    /// The permissions of the entry. Not used for a link.
     pub(super) mode: u32,
     /// The size of the file.
     pub(super) bytes: u64,
@@ -42,7 +42,7 @@ pub(super) enum Thing {
         /// Whether this is a mount point.
         mount: bool,
     },
-    /// `same` is true if it has the wanted content.
+    /// `same` is true if the file has the wanted content.
     File {
         same: bool,
     },
@@ -73,7 +73,7 @@ pub(super) struct Terms {
 }
 
 impl Terms {
-    /// Whether another resource manages this path, or one below it.
+    /// Whether another resource manages this path, or a path below it.
     pub(super) fn holds_others(&self, path: &Path) -> bool {
         holds(&self.others, path)
     }
@@ -122,7 +122,7 @@ impl Step {
     }
 }
 
-/// The reason why there is no safe plan. Messages show it after the path.
+/// Why an entry cannot be changed safely. In messages, this text follows the path.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
     #[error("is a directory, but its source is not; add `force: true` to replace it")]
@@ -150,8 +150,8 @@ impl Problem {
     }
 }
 
-/// The steps from the current content to the wanted one. Empty if all is right. New entries are
-/// created before unwanted ones are removed.
+/// The steps from the current content to the wanted content. Empty if no change is needed. New
+/// entries are created before unwanted ones are removed.
 pub(super) fn plan(
     there: &BTreeMap<PathBuf, Found>,
     wants: &BTreeMap<PathBuf, Want>,
@@ -225,8 +225,8 @@ fn one(
     Ok(())
 }
 
-/// The permissions of the source. An existing directory also keeps its special bits, such as
-/// set-group-id.
+/// The mode for an existing entry: the permissions of its source. An existing directory also keeps
+/// its special bits, such as set-group-id.
 fn mode_of(there: Attributes, want: &Want) -> u32 {
     let special = match want.form {
         Form::Directory => there.mode & 0o7000,
@@ -299,7 +299,7 @@ fn replaced(
     })
 }
 
-/// The steps in words. If there are many, only their number is given.
+/// Describes the steps for the user. If there are many steps, gives only a count for each type.
 pub(super) fn describe(steps: &[Step]) -> String {
     if steps.len() > NAMED_STEPS {
         return count(steps);

@@ -7,7 +7,7 @@ use crate::ident::ResourceId;
 use crate::kind::str_field;
 use crate::spec::Fields;
 
-/// Common modes. A program that reads `0644` as a number writes it as 420.
+/// Common modes, used to detect a mode in decimal. A YAML tool may rewrite `0644` as `420`.
 const USUAL_MODES: [u32; 24] = [
     0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o666, 0o700,
     0o711, 0o750, 0o755, 0o770, 0o775, 0o777, 0o1777, 0o2755, 0o2770, 0o2775, 0o4755,
@@ -42,7 +42,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     if str_field(fields, "content").filter(ours).is_some() {
         let message =
             "`{{ me.… }}` is not replaced in the `content` of a local resource".to_owned();
-        let help = "templates work only in `set` of an export or of a collect rule";
+        let help = "move the text to a file, and name that file in `template`";
         doubts.push(mistake("content", message, help));
     }
     doubts

@@ -1,7 +1,7 @@
 //! The kind `msg`: logs a message once, and again at each refresh. It can also send the message to
 //! systemd's journal and to syslog.
 //!
-//! It watches nothing. A journal or syslog that is missing is an error.
+//! The resource watches nothing. The run fails if the requested journal or syslog is not available.
 
 mod socket;
 
@@ -28,10 +28,15 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "fields",
         ty: FieldType::StrMap,
-        doc: "additional fields; names have letters, digits and `_`, and start with a letter",
+        doc: "additional fields; names consist of letters, digits and `_`, and start with a \
+              letter",
     },
-    FieldDef { name: "journal", ty: FieldType::Bool, doc: "also send it to systemd's journal" },
-    FieldDef { name: "syslog", ty: FieldType::Bool, doc: "also send it to syslog" },
+    FieldDef {
+        name: "journal",
+        ty: FieldType::Bool,
+        doc: "also send the message to systemd's journal",
+    },
+    FieldDef { name: "syslog", ty: FieldType::Bool, doc: "also send the message to syslog" },
 ];
 
 /// The priority of a message, as a syslog number.
@@ -93,10 +98,11 @@ struct Message {
 }
 
 impl Message {
-    /// The message as one line, for people.
+    /// The message and its fields as one log line.
     fn line(&self) -> String {
         let more = self.more.iter().map(|(name, value)| format!(" {name}={value}"));
-        // The text may come from another host. It must not start new lines in this host's log.
+        // Replace control characters: text from another host must not start new lines in this
+        // host's log.
         (self.body.clone() + &more.collect::<String>()).replace(char::is_control, " ")
     }
 
@@ -122,7 +128,7 @@ struct Msg {
 }
 
 impl Msg {
-    /// Sends the message to the configured sockets. The agent's own log cannot fail.
+    /// Sends the message to the configured sockets, then writes it to the agent's own log.
     async fn say(&self, journal: &'static Path, syslog: &'static Path) -> Result<(), String> {
         let (message, to_journal, to_syslog) =
             (Arc::clone(&self.message), self.journal, self.syslog);

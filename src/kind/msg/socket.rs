@@ -17,7 +17,7 @@ pub(super) const SYSLOG: &str = "/dev/log";
 /// The program name in the messages.
 const PROGRAM: &str = "quorate";
 
-/// The syslog number for messages of daemons.
+/// The syslog facility `daemon`.
 const FACILITY: u8 = 3;
 
 /// Sends one datagram. `what` is the start of the error message if nobody listens on the socket.
@@ -33,7 +33,9 @@ pub(super) fn send(socket: &Path, bytes: &[u8], what: &str) -> Result<(), String
         Err(error)
             if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) =>
         {
-            Err(format!("{what}, but nothing listens at {shown}; start it, or remove the field"))
+            Err(format!(
+                "{what}, but nothing listens at {shown}; start the service, or remove the field"
+            ))
         }
         Err(error) if error.raw_os_error() == Some(nix::errno::Errno::EMSGSIZE as i32) => {
             Err(format!("the message is too long for {shown}; shorten it"))

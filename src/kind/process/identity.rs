@@ -11,8 +11,7 @@ use nix::unistd::{Gid, Group, Uid, User};
 pub(super) struct Identity {
     pub(super) uid: Option<u32>,
     pub(super) gid: Option<u32>,
-    /// `HOME` and the variables with the user name. Many programs read them before they ask the
-    /// system.
+    /// `HOME`, `USER` and `LOGNAME`. Many programs prefer these variables to the user database.
     pub(super) variables: Vec<(&'static str, String)>,
 }
 
@@ -39,12 +38,13 @@ fn enters(uid: u32, gid: u32, (owner, group, mode): (u32, u32, u32)) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Account {
     uid: u32,
-    /// Absent if a number was given that has no user entry.
+    /// The user's name, primary group and home directory. `None` for a numeric ID that is not in
+    /// the user database.
     entry: Option<(String, u32, PathBuf)>,
 }
 
-/// Looks up the user and the group. This runs on the blocking pool, because the response may come
-/// from a directory server.
+/// Looks up the user and the group. This runs on the blocking pool, because the lookup may query a
+/// slow service such as LDAP.
 pub(super) async fn of(user: Option<String>, group: Option<String>) -> Result<Identity, String> {
     let look = move || {
         let account = user.as_deref().map(account).transpose()?;
@@ -85,7 +85,7 @@ fn group_id(name: &str) -> Result<u32, String> {
     }
 }
 
-/// The settings that an agent with this user and group must change.
+/// Decides which IDs and variables the child process needs, given the agent's own user and group.
 fn decide(
     account: Option<Account>,
     gid: Option<u32>,
@@ -106,10 +106,10 @@ fn decide(
     let other_uid = (uid != our_uid).then_some(uid);
     let other_gid = (gid != our_gid).then_some(gid);
     if our_uid != 0 && other_uid.is_some() {
-        return Err(format!("`user` needs root, and the agent is user {our_uid}; run it as root"));
+        return Err(format!("`user` needs root, but the agent is user {our_uid}; run it as root"));
     }
     if our_uid != 0 && other_gid.is_some() {
-        return Err(format!("`group` needs root, and the agent is user {our_uid}; run it as root"));
+        return Err(format!("`group` needs root, but the agent is user {our_uid}; run it as root"));
     }
     let variables = entry.into_iter().flat_map(|(name, _, home)| {
         let home = home.display().to_string();

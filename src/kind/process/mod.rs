@@ -1,6 +1,6 @@
 //! Runs one process and everything that it starts, with limits on time and output.
 //!
-//! If the run is dropped, cancelled or too slow, the whole process group is killed. If the command
+//! If the run is dropped, cancelled or timed out, the whole process group is killed. If the command
 //! ends by itself, processes that it left in the background keep running.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -23,29 +23,29 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) mod identity;
 
-/// The number of output bytes that an error shows. It shows the last lines, where most commands
-/// report errors.
+/// The number of output bytes that an error shows. The error shows the last lines, where most
+/// commands report errors.
 const OUTPUT_TAIL: usize = 2048;
 
 /// The longest command that messages show in full, in characters.
 const SHOWN_MAX: usize = 80;
 
-/// The number of characters that messages show of a longer command.
+/// A command longer than [`SHOWN_MAX`] is cut to this many characters.
 const SHOWN_OF_LONG: usize = 60;
 
-/// The number of output bytes that are kept to be compared or sent. A value in the store can hold
-/// several times as much.
+/// The number of output bytes that are kept to be compared or sent. This is well below the store's
+/// size limit for a value.
 pub(super) const OUTPUT_MAX: usize = 64 << 10;
 
 /// How long a process group may clean up after the first signal, before it is killed.
 const TERM_GRACE: Duration = Duration::from_secs(2);
 
-/// How often to check whether a process group without its leader has ended. The kernel does not
-/// report this.
+/// How often to check for remaining processes after the leader of a process group has exited. The
+/// kernel does not report when a group becomes empty.
 const GROUP_POLL: Duration = Duration::from_millis(10);
 
-/// How long the output is read after the command has ended. A daemon that it started may keep the
-/// pipe open for years.
+/// How long the output is read after the command has ended. The wait is limited because the command
+/// may have started a daemon that keeps the pipe open.
 const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 
 /// The command to start.
@@ -53,7 +53,7 @@ const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 pub struct Line {
     /// The program, as a path or a name to search for.
     pub program: String,
-    /// Its arguments, passed unchanged.
+    /// The program's arguments, passed unchanged.
     pub args: Vec<String>,
     /// The directory to run in.
     pub cwd: Option<PathBuf>,
@@ -63,8 +63,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group to run as, by name or number. By default, the group of the user.
     pub group: Option<String>,
-    /// Has no effect, since only the program is ever shown. It remains for callers of earlier
-    /// versions.
+    /// Has no effect, since messages never show arguments. The field remains for backward
+    /// compatibility.
     pub terse: bool,
 }
 
@@ -105,8 +105,8 @@ fn in_short(command: &str) -> String {
     escaped(&shown)
 }
 
-/// Text from other sources on one line. Escapes prevent it from moving the cursor or imitating a
-/// line of the agent.
+/// Escapes control characters, so that untrusted text cannot move the cursor or fake a log line of
+/// the agent.
 fn escaped(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for one in text.chars() {
@@ -118,24 +118,24 @@ fn escaped(text: &str) -> String {
 /// The limits for a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
-    /// The longest time that it may take.
+    /// The timeout for the process.
     pub(super) time: Option<Duration>,
-    /// The first signal to its process group, before the group is killed.
+    /// The signal that asks the process group to stop, before `SIGKILL` is sent.
     pub(super) signal: Signal,
 }
 
-/// How a process ended by itself.
+/// The result of a process that ended without being stopped by the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ended {
-    /// Its exit code, unless a signal ended it.
+    /// The exit code, unless a signal killed the process.
     pub(crate) code: Option<i32>,
-    /// The signal that ended it.
+    /// The signal that killed the process.
     pub(crate) signal: Option<i32>,
-    /// The end of its output.
+    /// The last bytes of the output.
     pub(crate) tail: String,
-    /// Its standard output.
+    /// The first bytes of standard output.
     pub(super) stdout: Head,
-    /// Its standard error.
+    /// The first bytes of standard error.
     pub(super) stderr: Head,
     /// Standard output and standard error in the order of arrival.
     pub(super) output: Head,
@@ -253,20 +253,21 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
     }
 }
 
-/// A started process in its own process group. If this is dropped before the process has ended, the
-/// whole group is killed.
+/// A started process in its own process group. If this value is dropped before the process has
+/// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// Must be dropped before `child`: until the child is reaped, no other group can get its ID.
+    /// Must be dropped before `child`: until the child is reaped, the kernel cannot reuse the group
+    /// ID.
     group: Group,
     child: Child,
-    /// The caller must read this.
+    /// The caller must read this pipe, or the process may block.
     pub(crate) stdout: Option<ChildStdout>,
-    /// The caller must read this.
+    /// The caller must read this pipe, or the process may block.
     pub(crate) stderr: Option<ChildStderr>,
 }
 
 impl Running {
-    /// Starts the process. The error is a sentence.
+    /// Starts the process. The error is a message for the user.
     pub(crate) async fn start(line: &Line) -> Result<Running, String> {
         let mut command = Command::new(&line.program);
         let mut cwd = line.cwd.as_deref();
@@ -308,21 +309,22 @@ impl Running {
         status
     }
 
-    /// Asks the process group to end, and kills the remaining processes after the grace period. All
-    /// processes of the group get this time, because some may take longer than the leader.
+    /// Asks the process group to end, and kills the remaining processes after the grace period. The
+    /// grace period applies to all processes of the group, because some may take longer than the
+    /// leader.
     pub(crate) async fn stop(&mut self, signal: Signal) {
         self.group.signal(signal);
         let ended = timeout(TERM_GRACE, async {
             if let Err(error) = self.child.wait().await {
                 tracing::debug!("cannot wait for a stopping process: {error}");
             }
-            // While the group has a process, no other group can get its ID.
+            // While the group has a process, the kernel cannot reuse the group ID.
             while self.group.exists() {
                 sleep(GROUP_POLL).await;
             }
         });
         if ended.await.is_err() {
-            tracing::debug!("a process group did not end by {signal}; killing it");
+            tracing::debug!("a process group did not exit after {signal}; killing it");
             self.group.signal(Signal::SIGKILL);
         }
         if let Err(error) = self.wait().await {
@@ -331,7 +333,7 @@ impl Running {
     }
 }
 
-/// A process group that may still have processes. It is killed when this is dropped.
+/// A process group that may still have processes. Dropping this value kills the group.
 struct Group {
     leader: Option<Pid>,
 }
@@ -415,10 +417,10 @@ impl Head {
         if self.cut { None } else { std::str::from_utf8(&self.bytes).ok() }
     }
 
-    /// The reason why there is no text, with the next step.
+    /// Why [`Head::text`] returns `None`, with advice for the user.
     pub(super) fn why_no_text(&self) -> &'static str {
         match self.cut {
-            true => "is longer than 64 KiB; write it to a file, and name that as `source`",
+            true => "is longer than 64 KiB; write it to a file, and use that file as `source`",
             false => "is not UTF-8 text; have the command convert it, for instance with `iconv`",
         }
     }
@@ -447,7 +449,7 @@ impl Tail {
         self.bytes.drain(..excess);
     }
 
-    /// The output as text, with a mark if its start is missing.
+    /// The output as text, with a leading ellipsis if the start was cut off.
     pub(crate) fn text(&self) -> String {
         let bytes: Vec<u8> = self.bytes.iter().copied().collect();
         let text = String::from_utf8_lossy(&bytes);

@@ -1,4 +1,4 @@
-//! The plan of one path, as tables.
+//! Table-driven tests of the changes that are planned for one path.
 
 use Observed::{Directory, File, Missing, Orphan, Special};
 use State::{Absent, Exists, Undefined};
@@ -164,8 +164,8 @@ fn force_replaces_another_type_only_if_something_is_made() {
     }
     let nothing = forced(wanted(false, Undefined, None, None));
     assert_eq!(plan(&FULL, &nothing, NO_IDS), Err(Problem::IsDirectory));
-    assert_eq!(plan(&FULL, &file, NO_IDS), Err(Problem::FullDirectory), "`recurse` is asked for");
-    assert_eq!(plan(&LINK, &bare, NO_IDS), Err(Problem::IsLink), "no type is given by `exists`");
+    assert_eq!(plan(&FULL, &file, NO_IDS), Err(Problem::FullDirectory), "`recurse` is required");
+    assert_eq!(plan(&LINK, &bare, NO_IDS), Err(Problem::IsLink), "`exists` sets no file type");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::*;
 const TREE: Texts = &[("source", "~/src/"), ("recurse", "true")];
 
 impl Scene {
-    /// The fields with `~` as the temporary directory.
+    /// Replaces `~` in the fields with the temporary directory.
     fn here<'a>(&self, fields: Texts<'a>) -> Vec<(&'a str, String)> {
         let dir = self.dir.path().to_str().unwrap();
         fields.iter().map(|(key, text)| (*key, text.replace('~', dir))).collect()
@@ -138,7 +138,7 @@ async fn link_in_the_destination_is_never_followed() {
         (scene.read("dst/f"), scene.read("dst/sub/script")),
         ("one".into(), "#!/bin/sh\n".into())
     );
-    // The same applies if the directory itself is replaced.
+    // A link that replaces the managed directory itself is not followed either.
     fs::rename(scene.path("dst"), scene.path("away")).unwrap();
     symlink(scene.path("out"), scene.path("dst")).unwrap();
     let error = scene.go("dst/", TREE).await.unwrap_err();
@@ -174,11 +174,11 @@ async fn file_and_directory_replace_each_other_only_with_force() {
 async fn directory_stays_until_its_replacement_is_written() {
     let mut scene = Scene::new();
     scene.write("d/in/it", "kept");
-    // The system reports a size for this file, but it is wrong.
+    // The system reports a wrong size for this file.
     let source = "/sys/kernel/mm/transparent_hugepage/enabled";
     let forced = [("source", source), ("force", "true"), ("recurse", "true")];
     if Path::new(source).exists() {
-        assert!(scene.go("d", &forced).await.unwrap_err().contains("does not match its size"));
+        assert!(scene.go("d", &forced).await.unwrap_err().contains("its reported size"));
         assert_eq!(scene.read("d/in/it"), "kept");
     }
     scene.manage(&["d", "d/in/it"]);
@@ -191,7 +191,7 @@ async fn directory_stays_until_its_replacement_is_written() {
     fs::remove_file(scene.path("d")).unwrap();
     fs::create_dir(scene.path("d")).unwrap();
     let forced = [("content", "x"), ("force", "true")];
-    assert_eq!(changed(scene.go("d", &forced).await), "removed, created", "an empty one");
+    assert_eq!(changed(scene.go("d", &forced).await), "removed, created", "empty directory");
 }
 
 #[tokio::test]
@@ -264,7 +264,7 @@ async fn file_of_secret_fragments_is_secret_without_a_declared_mode() {
     assert_eq!(changed(scene.go("f", &fields).await), "mode set to 0660 (was 0664)");
     assert_eq!(scene.go("f", &fields).await, Ok(Outcome::Unchanged));
     set("f", 0o600);
-    assert_eq!(scene.go("f", &fields).await, Ok(Outcome::Unchanged), "it is never widened");
+    assert_eq!(scene.go("f", &fields).await, Ok(Outcome::Unchanged), "the mode is never widened");
     let declared = [("fragments", "~/open,~/parts/"), ("mode", "0644")];
     assert_eq!(changed(scene.go("f", &declared).await), "mode set to 0644 (was 0600)");
     symlink(scene.path("open"), scene.path("parts/zlink")).unwrap();
@@ -292,7 +292,7 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     let page = Path::new("/sys/kernel/mm/transparent_hugepage/enabled");
     if page.exists() {
         let error = scene.go("s", &[("source", page.to_str().unwrap())]).await.unwrap_err();
-        assert!(error.contains("does not match its size"), "{error}");
+        assert!(error.contains("its reported size"), "{error}");
         assert!(!scene.path("s").exists());
     }
 }
@@ -374,7 +374,7 @@ async fn source_that_contains_its_copy_is_rejected() {
     scene.write("real/sub/f", "");
     symlink(scene.path("real"), scene.path("src")).unwrap();
     let error = scene.go("real/sub/", TREE).await.unwrap_err();
-    assert!(error.contains("contains its copy or lies in it"), "{error}");
+    assert!(error.contains("overlaps the managed directory"), "{error}");
     fs::create_dir(scene.path("src/pipe")).unwrap();
     nix::unistd::mkfifo(&scene.path("src/pipe/p"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     let error = scene.go("dst/", TREE).await.unwrap_err();
@@ -450,7 +450,7 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
     assert_eq!(scene.read("root/full/precious"), "untouched");
     let after = fs::metadata(scene.path("root/authorized_keys")).unwrap();
     assert_eq!((after.uid(), after.mode()), (before.uid(), before.mode()));
-    assert_eq!(fs::read_dir(scene.path("root")).unwrap().count(), 2, "nothing came");
+    assert_eq!(fs::read_dir(scene.path("root")).unwrap().count(), 2, "nothing was created");
 }
 
 #[tokio::test]

@@ -225,7 +225,7 @@ fn wants(source: &Model) -> BTreeMap<PathBuf, Want> {
     source.iter().filter_map(one).collect()
 }
 
-/// Performs one step as strictly as the kernel would.
+/// Performs one step on the model. Fails wherever the kernel would reject the step.
 fn carry_out(model: &mut Model, source: &Model, step: &Step) -> Result<(), String> {
     let path = step.path();
     let inside = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
@@ -264,7 +264,7 @@ fn carry_out(model: &mut Model, source: &Model, step: &Step) -> Result<(), Strin
     Ok(())
 }
 
-/// Random trees of three names, at most three deep.
+/// Random trees with the entry names `a`, `b` and `c`, at most three levels deep.
 fn trees(special: bool) -> impl Strategy<Value = Model> {
     let part = prop::sample::select(vec!["a", "b", "c"]);
     let path = prop::collection::vec(part, 1..4);
