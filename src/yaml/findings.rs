@@ -8,11 +8,12 @@ use crate::diag::{Diagnostic, suggest};
 /// memory.
 pub(super) const FOUND_MAX: usize = 2_000;
 
-/// The approximate length limit of a message, in characters. Names can be as long as the file.
+/// The approximate length limit of a message, in characters. Messages need a limit because they
+/// quote names, which can have any length.
 pub(super) const MESSAGE_MAX: usize = 2_000;
 
-/// The highest number of messages for which a similar name is searched. Each search compares all
-/// known names.
+/// The maximum number of messages that get a "did you mean" hint. Hints are expensive, because each
+/// one compares all known names.
 const HINTS_MAX: usize = 50;
 
 /// The diagnostics of one file.
@@ -47,7 +48,8 @@ impl Findings {
         self.errors
     }
 
-    /// Adds `diagnostic` with the help text of `hint`, unless there were too many messages already.
+    /// Adds `diagnostic` with the help text of `hint`. After [`HINTS_MAX`] calls, the hint is
+    /// omitted.
     pub(super) fn add_with_hint(
         &mut self,
         diagnostic: Diagnostic,

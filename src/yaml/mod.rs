@@ -31,8 +31,8 @@ use self::tree::parser::Document;
 pub const TEXT_BYTES_MAX: usize = 32 << 20;
 
 /// Reads a file. One call finds all mistakes, in the order of the file: syntax, names and types of
-/// keys, messages of the kinds about their fields, duplicate names, missing ends of edges, and
-/// cycles. The program is returned only if no message is an error.
+/// keys, invalid field values, duplicate names, edges to missing resources, and cycles. The program
+/// is returned only if no message is an error.
 pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     parse_with(kind::all(), text)
 }
@@ -43,15 +43,15 @@ pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnost
     (program, found)
 }
 
-/// Like [`parse`], but also returns the positions where the text can be cut. With them, [`edit`]
-/// has to read only a part of a later version.
+/// Like [`parse`], but also returns the positions where the text can be cut. After the file has
+/// changed, [`edit`] uses these positions to parse only the changed part.
 pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
     let (program, found, seams) = read_with(kind::all(), text, |one| Seams::of(text, one));
     let seams = seams.filter(|_| found.is_empty()).unwrap_or_default();
     (program, found, seams)
 }
 
-/// Reads a text, and passes the document to `look` before it is dropped.
+/// Reads a text, and passes the document to `look` before the program is built.
 fn read_with<T>(
     kinds: &[&Kind],
     text: &str,
@@ -75,7 +75,8 @@ fn read_with<T>(
     (program.filter(|_| errors == 0), found, looked)
 }
 
-/// Reads a file that contains only collect rules. They are returned only if no message is an error.
+/// Reads a file that contains only collect rules. The rules are returned only if no message is an
+/// error.
 pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     let mut sink = Findings::default();
     let rules = tree::parser::document(text, &mut sink)
@@ -85,8 +86,8 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     (rules.filter(|_| errors == 0), found)
 }
 
-/// All messages about a file, as `quorate check` prints them. A file without errors always
-/// compiles, regardless of collected resources.
+/// All messages about a file, as `quorate check` prints them. A file without errors always compiles
+/// into a graph, whichever resources the host collects.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

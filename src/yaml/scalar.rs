@@ -1,4 +1,4 @@
-//! Reads scalars as the type of their field, from the raw text of the file.
+//! Converts the raw text of a YAML scalar to the type that its field requires.
 //!
 //! Numbers are neither rounded nor truncated, and a quoted number is a text.
 
@@ -12,8 +12,8 @@ use crate::kind::FieldType;
 use crate::spec::Value;
 use crate::yaml::findings::Findings;
 
-/// The value of the field `name`. `None` if it is null, so that the default applies, or if a
-/// mistake was reported.
+/// The value of the field `name`. `None` if the value is null, which selects the default. Also
+/// `None` after a mistake was reported.
 pub(super) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return None;
@@ -40,7 +40,8 @@ pub(super) fn text(name: &str, node: &Node, sink: &mut Findings) -> Option<Strin
     }
 }
 
-/// Reports characters from pasted text that look like normal characters.
+/// Warns about curly quotes and invisible characters around a value. Both often come from pasted
+/// text.
 fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
     const QUOTES: [char; 8] = [
         '\u{201c}', '\u{201d}', '\u{201e}', '\u{201f}', '\u{2018}', '\u{2019}', '\u{201a}',
@@ -49,8 +50,10 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
     let line = text.strip_suffix('\n').unwrap_or(text);
     let inside = line.strip_prefix(QUOTES).and_then(|rest| rest.strip_suffix(QUOTES));
     if let (Some(inside), Data::Scalar { plain: true, .. }) = (inside, &node.data) {
-        let message =
-            format!("`{name}` includes its curly quotes, because YAML knows only straight ones");
+        let message = format!(
+            "the curly quotes become part of `{name}`, because YAML recognizes only straight \
+                 quotes"
+        );
         let found = Diagnostic::warning(node.span, message);
         sink.add(found.with_help(format!("write \"{}\"", brief(inside))));
         return;
@@ -64,7 +67,7 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
     }
 }
 
-/// A truth value in one of the spellings of YAML 1.1.
+/// A boolean in one of the spellings of YAML 1.1.
 pub(super) fn boolean(name: &str, node: &Node, sink: &mut Findings) -> Option<bool> {
     let found = match &node.data {
         Data::Scalar { text, .. } => truth(text),
@@ -217,7 +220,7 @@ fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     text(name, node, sink).map(Value::Str)
 }
 
-/// Reports that `name` expects another value. Returns `None`, which callers can return.
+/// Reports that `name` expects another value. Always returns `None`, for the caller to pass on.
 pub(super) fn refuse<T>(
     name: &str,
     wanted: &str,

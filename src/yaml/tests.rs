@@ -1,4 +1,4 @@
-//! Tests of the reader that need no fixtures: arbitrary text, mutated files, and limits.
+//! Tests of the graph file parser that need no fixtures: arbitrary text, mutated files, and limits.
 
 use proptest::prelude::*;
 

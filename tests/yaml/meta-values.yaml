@@ -1,4 +1,4 @@
-# Every meta parameter with values that are understood.
+# Every meta parameter with a valid value.
 graph: values
 resources:
   noop:

@@ -7,7 +7,7 @@ resources:
   zzzzzzz:
   - name: c
 edges:
-# The kinds above were reported; an edge to their resources is not a second mistake.
+# The unknown kinds above are reported once, and not again for this edge.
 - from: {kind: File, name: /tmp/a}
   to: {kind: exce, name: b}
 - from: {kind: fil, name: /tmp/a}

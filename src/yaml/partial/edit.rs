@@ -1,9 +1,9 @@
 //! Reads only the resources that an edit has changed.
 //!
-//! The lines from the first to the last changed resource are read as a separate list. They follow
-//! the same keys at the same indentation as in the whole text, so that the parser is in the same
-//! state. If the lines are not exactly a list of resources without mistakes and warnings, the whole
-//! text must be read. Reading the whole text also finds the position of each mistake.
+//! The lines from the first to the last changed resource are read as a separate list. Two parent
+//! keys are put before these lines, indented as in the whole text, so that the parser is in the
+//! same state. If the lines are not a list of resources, or cause any error or warning, the caller
+//! must read the whole text. Only that full read reports the mistakes.
 
 use std::ops::Range;
 
@@ -64,8 +64,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // Build only the changed resources. The other resources had no messages, because only a text
-    // without messages can be cut.
+    // Build only the changed resources. The other resources need no check, because partial reading
+    // is used only after a version without errors and warnings.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {
@@ -127,17 +127,17 @@ fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) ->
     old.iter().zip(new).all(|(old, new)| kept(old) == kept(new))
 }
 
-/// The part in which two texts differ, extended to the start of a resource on both sides.
+/// The range in which two texts differ, widened at both ends to whole resources.
 struct Cut<'a> {
     list: &'a List,
     replaced: Range<usize>,
     old: Range<usize>,
-    /// This part in the new text.
+    /// The content of the range in the new text.
     text: &'a str,
-    /// The two lines that are added before this part for the parser.
+    /// The two lines with parent keys that are prepended to `text` before parsing.
     context: String,
-    /// The line that is added after this part for the parser: an empty entry, or nothing at the end
-    /// of the text.
+    /// The empty list entry that is appended to `text` before parsing. Nothing is appended if the
+    /// range reaches the end of the file.
     end: String,
 }
 
@@ -158,7 +158,7 @@ impl<'a> Cut<'a> {
         let same = common_start(old.as_bytes(), new.as_bytes());
         let room = old.len().min(new.len()) - same;
         let same_end = common_end(old.as_bytes(), new.as_bytes()).min(room);
-        // Text immediately before a resource may belong to the previous one.
+        // Text immediately before a resource may belong to the previous resource.
         let first = seams.starts.partition_point(|start| *start < same).checked_sub(1)?;
         let list = seams.list_of(first)?;
         let behind = seams.starts.partition_point(|start| *start < old.len() - same_end);
@@ -183,8 +183,8 @@ impl<'a> Cut<'a> {
         })
     }
 
-    /// The start of each resource, the resources, and the number of their values. All positions are
-    /// relative to the parsed part.
+    /// Parses the changed range. Returns the start of each resource, the resources, and the number
+    /// of YAML values in them. All positions are relative to the parsed part.
     fn read(
         &self,
         kinds: &[&Kind],

@@ -1,4 +1,5 @@
-//! Reads a large file in parallel pieces. After an edit, reads only the changed part.
+//! Splits a large file into pieces that can be parsed in parallel. After an edit, reads only the
+//! changed part.
 
 pub(crate) mod edit;
 pub(crate) mod pieces;

@@ -1,11 +1,11 @@
 //! Cuts a large text into pieces, reads them independently, and joins the results.
 //!
-//! The format of the lines suggests where to cut, and the parser confirms each cut. Each piece is
-//! parsed with the parent keys of its first entry prepended and an empty entry appended. A cut is
-//! valid if the empty entry ends up last in the expected list, at the same indentation. The parser
-//! then starts the next piece in the same state as in the whole text. If there is anything
-//! unexpected or wrong, the whole text must be read. Reading the whole text also finds the position
-//! of each mistake.
+//! The places to cut are guessed from the indentation, and the parser confirms each cut. Before a
+//! piece is parsed, the parent keys of its first entry are prepended, and an empty entry is
+//! appended. A cut is valid if the empty entry ends up last in the expected list, at the same
+//! indentation. The parser then starts the next piece in the same state as in the whole text. After
+//! an invalid cut, an error or a warning, the caller must read the whole text. Only that full read
+//! reports the mistakes.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -23,20 +23,20 @@ use crate::yaml::tree::node::{Data, Node};
 use crate::yaml::tree::parser;
 use crate::yaml::tree::parser::{Document, VALUES_MAX};
 
-/// A part of a text, from the start of a list entry to the start of another one.
+/// A part of a text, from the start of a list entry to the start of a later entry.
 #[derive(Clone, Debug)]
 pub struct Piece<'a> {
     text: &'a str,
-    /// The number of bytes and lines before it.
+    /// The number of bytes and lines before the piece.
     bytes: usize,
     lines: usize,
-    /// The list that its first entry belongs to. `None` for the first piece.
+    /// The list that contains the first entry of the piece. `None` for the first piece.
     above: Option<KeyPath<'a>>,
-    /// The list that continues after it. `None` for the last piece.
+    /// The list that continues in the next piece. `None` for the last piece.
     below: Option<KeyPath<'a>>,
 }
 
-/// The content of a piece.
+/// The result of parsing one piece.
 #[derive(Debug)]
 pub struct Part {
     program: Program,
@@ -44,11 +44,11 @@ pub struct Part {
     /// The top-level keys and the kinds that start in this piece.
     keys: Vec<String>,
     kinds: Vec<String>,
-    /// Whether it starts inside a list of resources.
+    /// Whether the piece starts inside a list of resources.
     goes_on: bool,
 }
 
-/// Cuts a text into pieces of about this many bytes. Returns `None` if the text is too short or too
+/// Cuts a text into pieces of about `size` bytes. Returns `None` if the text is too short or too
 /// long, or if no line looks like a place to cut.
 pub fn cut(text: &str, size: usize) -> Option<Vec<Piece<'_>>> {
     if text.len() > TEXT_BYTES_MAX {
@@ -72,10 +72,10 @@ pub fn cut(text: &str, size: usize) -> Option<Vec<Piece<'_>>> {
     (pieces.len() > 1).then_some(pieces)
 }
 
-/// The keys that lead to a list, and the spaces before its dashes.
+/// The keys that lead to a list, and the indentation of the list's dashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KeyPath<'a> {
-    /// The kind of resources and the spaces before it; edges have none.
+    /// The resource kind and the indentation of its key. `None` for the list of edges.
     kind: Option<(&'a str, usize)>,
     dash: usize,
 }
@@ -86,17 +86,18 @@ impl<'a> KeyPath<'a> {
         std::iter::once((first, 0)).chain(self.kind)
     }
 
-    /// The lines with the keys of the list.
+    /// The lines to prepend to a piece: the parent keys of the list.
     fn heading(self) -> String {
         self.keys().map(|(key, indent)| format!("{:indent$}{key}:\n", "")).collect()
     }
 
-    /// An empty entry.
+    /// The line to append to a piece: an empty list entry.
     fn ending(self) -> String {
         format!("{:1$}- ~\n", "", self.dash)
     }
 
-    /// Checks that the first entry of the document is in this list, and begins at this byte.
+    /// Checks that the first entry of the document is in this list, and begins at the byte offset
+    /// `at`.
     fn begins(self, text: &str, root: &Node, at: usize) -> Option<()> {
         let mut node = root;
         for (name, _) in self.keys() {
@@ -107,8 +108,8 @@ impl<'a> KeyPath<'a> {
         self.is_line(text, items.first()?, at)
     }
 
-    /// Removes the last entry of the document. It must be empty, belong to this list, and start at
-    /// this byte.
+    /// Removes the last entry of the document. That entry must be empty, belong to this list, and
+    /// start at the byte offset `at`.
     fn take_ending(self, text: &str, root: &mut Rc<Node>, at: usize) -> Option<()> {
         let mut node = root;
         for (name, indent) in self.keys() {
@@ -177,7 +178,7 @@ impl Piece<'_> {
         Some(Part { program, seams, keys, kinds: kinds_here, goes_on })
     }
 
-    /// The top-level keys and the kinds of resources that start here.
+    /// The top-level keys and the kinds of resources that start in this piece.
     fn keys(&self, document: &Document) -> Option<(Vec<String>, Vec<String>)> {
         let all = seams::entries(&document.root)?;
         let resources = all.iter().filter(|entry| &*entry.key.text == "resources");
@@ -191,7 +192,7 @@ impl Piece<'_> {
 }
 
 impl Part {
-    /// Its resources, in the order of the file.
+    /// The resources of this part, in the order of the file.
     pub fn resources(&mut self) -> &mut [ResourceSpec] {
         &mut self.program.resources
     }
@@ -222,8 +223,8 @@ impl Part {
     }
 }
 
-/// Joins all parts of a text, in their order, to a program. Also returns the positions where the
-/// text can be cut. Returns `None` if the whole text must be read.
+/// Joins all parts of a text, in order, into one program. Also returns the positions where the text
+/// can be cut. Returns `None` if the whole text must be read.
 pub fn join(parts: Vec<Part>) -> Option<(Program, Seams)> {
     let more = parts.iter().skip(1).map(|part| part.program.resources.len()).sum();
     let mut parts = parts.into_iter();
@@ -242,7 +243,7 @@ pub fn join(parts: Vec<Part>) -> Option<(Program, Seams)> {
     sink.found.is_empty().then_some((program, seams))
 }
 
-/// Where the next line belongs, guessed from the indentation and the keys of the lines before it.
+/// Guesses which list a line belongs to, from the indentation and keys of the preceding lines.
 #[derive(Default)]
 struct LineShape<'a> {
     /// The top-level key of the current section.

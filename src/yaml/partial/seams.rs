@@ -1,5 +1,5 @@
-//! The positions where a text can be cut: lines that start an entry in a kind's list in block
-//! style.
+//! The positions where a text can be cut for partial reading: the first line of each resource in a
+//! block-style list.
 //!
 //! The positions come from the parsed tree of the whole text. A text with anchors, aliases or tags
 //! cannot be cut, because its parts may refer to each other.
@@ -10,7 +10,7 @@ use crate::diag::Span;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::tree::parser::Document;
 
-/// The positions where a text can be cut. Empty if it cannot be cut.
+/// The positions where a text can be cut. Empty if the text cannot be cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seams {
     pub(crate) lists: Vec<List>,
@@ -24,18 +24,19 @@ pub struct Seams {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct List {
     pub(crate) kind: String,
-    /// The spaces before the kind.
+    /// The indentation of the kind's key.
     pub(crate) kind_indent: usize,
-    /// The spaces before the dash of each entry.
+    /// The indentation of the dash of each entry.
     pub(crate) dash_indent: usize,
-    /// The positions of its resources in the program.
+    /// The indices of the list's resources in the program.
     pub(crate) resources: Range<usize>,
-    /// Whether it is at the end of the text.
+    /// Whether the list is at the end of the text.
     pub(crate) is_last: bool,
 }
 
 impl Seams {
-    /// The positions in a text without mistakes and warnings, in which each entry is one resource.
+    /// Finds the positions where the text can be cut. The result is valid only for a text without
+    /// errors and warnings, because only then is each list entry one resource.
     pub(crate) fn of(text: &str, document: &Document) -> Seams {
         Seams::found(text, document).unwrap_or_default()
     }
@@ -44,7 +45,8 @@ impl Seams {
     pub(crate) fn found(text: &str, document: &Document) -> Option<Seams> {
         let mut seams = Seams { values: document.root.weight.values, ..Seams::default() };
         document.is_plain.then(|| seams.add_all(text, &document.root)).flatten()?;
-        // Merged entries come last in a map, regardless of their position in the text.
+        // Do not cut a text whose resources are out of order. Entries merged with `<<` come last in
+        // a map, regardless of their position in the text.
         seams.starts.is_sorted().then_some(seams)
     }
 
@@ -108,7 +110,8 @@ pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(V
     Some((all, indent?))
 }
 
-/// The number of spaces before a position, if there is nothing else before it in its line.
+/// The number of spaces before a position. `None` if the line has other characters before that
+/// position.
 pub(crate) fn indent(text: &str, place: Span) -> Option<usize> {
     let (_, before) = line_before(text, place)?;
     before.bytes().all(|byte| byte == b' ').then_some(before.len())

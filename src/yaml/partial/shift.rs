@@ -1,5 +1,5 @@
-//! Adjusts positions in a text after an edit, or in a piece that was read without the lines before
-//! it.
+//! Adjusts source positions after an edit. Also converts positions in a separately parsed piece to
+//! positions in the whole text.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use crate::diag::Span;
 use crate::graph::{EdgeSpec, ResourceSpec};
 use crate::spec::CollectRule;
 
-/// How far all positions from one byte on move. Columns stay the same, because a text is never cut
-/// within a line.
+/// An offset in bytes and lines for all positions at or after `from`. Columns stay the same,
+/// because a text is never cut within a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shift {
     /// The first byte that moves, in the old text.

@@ -1,5 +1,5 @@
-//! Checks that need the whole file: duplicate names, missing ends of edges, cycles, and mistakes
-//! that the kinds find in the fields.
+//! Checks that need the whole file: duplicate names, edges to missing resources, cycles, and
+//! mistakes that the kinds find in the fields.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -14,7 +14,7 @@ use crate::spec::rule::Reference;
 use crate::spec::{CollectRule, FullRule, Terms};
 use crate::yaml::findings::Findings;
 
-/// Builds the resources, and reports all mistakes that need the whole file.
+/// Builds the resources, and runs all checks that need the whole file.
 pub(crate) fn check(
     kinds: &[&Kind],
     program: &mut Program,
@@ -25,7 +25,7 @@ pub(crate) fn check(
     between(kinds, program, sink);
 }
 
-/// Reports mistakes between the parts of a program.
+/// Reports mistakes that involve several resources, edges or rules.
 pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
     let applied = |spec: &&ResourceSpec| spec.export.as_ref().is_none_or(|export| !export.hidden);
     let all = program.resources.len();
@@ -104,7 +104,8 @@ struct Place {
     chosen: bool,
 }
 
-/// Builds the resources that apply on this host, and reports the messages of their kinds.
+/// Builds the resources that apply on this host, and reports errors and warnings about their
+/// fields.
 pub(crate) fn build(
     kinds: &[&Kind],
     resources: &mut [ResourceSpec],
@@ -151,7 +152,8 @@ impl Names<'_> {
         sink.add_with_hint(found, || self.meant(id));
     }
 
-    /// Reports an edge of a rule to a resource or rule that can never exist.
+    /// Reports each entry in a rule's `after`, `before` or `notify` that names a resource or rule
+    /// that can never exist.
     fn check_references(&self, rule: &FullRule, sink: &mut Findings) {
         for reference in rule.after.iter().chain(&rule.before).chain(&rule.notify) {
             let known = match reference {

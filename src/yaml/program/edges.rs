@@ -1,4 +1,4 @@
-//! Reads the `edges` of a file. Whether their ends exist is checked in `checks`.
+//! Reads the `edges` of a file. The module `checks` verifies that the resources at both ends exist.
 
 use super::resource::ReadSoFar;
 use crate::diag::{Diagnostic, Span, nearest};
@@ -65,7 +65,7 @@ impl Reader<'_> {
         Some(EdgeSpec { name, from, to, notify, from_span, to_span })
     }
 
-    /// One end, with the position of its name.
+    /// Reads `from` or `to` of an edge. Returns the resource ID and the position of the name.
     fn end(&self, which: &str, value: &Node, sink: &mut Findings) -> Option<(ResourceId, Span)> {
         let subject = format!("`{which}`");
         let entries = expect::map(value, &subject, "with `kind` and `name`", sink)?;
@@ -97,8 +97,8 @@ impl Reader<'_> {
         if self.kinds.iter().any(|kind| kind.name() == name) {
             return Some(name);
         }
-        // The unknown kind was already reported under `resources`. An edge to its resource is not a
-        // second mistake.
+        // The unknown kind was already reported under `resources`. Do not report the kind again for
+        // an edge.
         if !self.shelf.unknown_kinds.contains(&name) {
             expect::refuse_kind(self.kinds, "", &name, span, sink);
         }

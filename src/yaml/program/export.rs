@@ -1,4 +1,4 @@
-//! Reads the value of `export`: the terms for publishing a resource.
+//! Reads the value of `export`: the settings for publishing a resource.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +20,12 @@ pub(crate) const KEYS: [&str; 9] =
 const LABELS_MAX: usize = 32;
 /// The longest key of a label, in bytes.
 const LABEL_KEY_MAX: usize = 63;
-/// The longest label, in bytes.
+/// The longest value of a label, in bytes.
 const LABEL_MAX: usize = 128;
-/// The longest channel, in bytes.
+/// The longest channel name, in bytes.
 const CHANNEL_MAX: usize = 32;
 
-/// Reads the terms from a map. By default, the resource is published when it is ready.
+/// Reads the export settings from a map. `when` defaults to `ready`.
 pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms {
     let mut terms = (*Terms::ready()).clone();
     for Entry { key, value } in entries {
@@ -85,7 +85,7 @@ pub(crate) fn says_ready(entries: &[Entry]) -> Option<Span> {
     found.map(|one| one.value.span)
 }
 
-/// Reads when an export expires, or when it is published.
+/// Reads `lifetime` (when the export expires) or `when` (when it is published).
 fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let Some(text) = scalar::text(name, value, sink) else { return };
     let (words, help) = match (name, Lifetime::parse(&text), text.as_str()) {
@@ -97,7 +97,8 @@ fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
         (_, _, "ready" | "declared") => return terms.when_ready = text == "ready",
         _ => (
             "`ready` or `declared`",
-            "`ready` waits for the resources before it; `declared` does not",
+            "`ready` publishes after the preceding resources have succeeded; `declared` publishes \
+             immediately",
         ),
     };
     let message = format!("`{name}` must be {words}, not `{text}`");
@@ -108,13 +109,17 @@ fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
 pub(crate) fn bad_channel(text: &str) -> Option<String> {
     let known = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let good = !text.is_empty() && text.len() <= CHANNEL_MAX && text.chars().all(known);
-    (!good).then(|| format!("a channel has 1 to {CHANNEL_MAX} letters `a` to `z`, digits and `-`"))
+    (!good).then(|| {
+        format!(
+            "a channel name must have 1 to {CHANNEL_MAX} characters: `a` to `z`, digits and `-`"
+        )
+    })
 }
 
 fn labels(value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let entries = expect::map(value, "`labels`", "of texts", sink).unwrap_or_default();
     if entries.len() > LABELS_MAX {
-        let message = format!("XE01: an export has at most {LABELS_MAX} labels");
+        let message = format!("XE01: an export can have at most {LABELS_MAX} labels");
         sink.add(Diagnostic::error(value.span, message));
     }
     for Entry { key, value } in entries {
@@ -124,14 +129,14 @@ fn labels(value: &Node, terms: &mut Terms, sink: &mut Findings) {
         let good = (1..=LABEL_KEY_MAX).contains(&key.text.len()) && key.text.chars().all(known);
         if !good {
             let message = format!(
-                "XE01: the key of a label has 1 to {LABEL_KEY_MAX} characters: `a` to `z`, \
+                "XE01: the key of a label must have 1 to {LABEL_KEY_MAX} characters: `a` to `z`, \
                  digits, `.`, `_`, `/` and `-`"
             );
             sink.add(Diagnostic::error(key.span, message));
         }
         let Some(text) = scalar::text(&key.text, value, sink) else { continue };
         if text.len() > LABEL_MAX {
-            let message = format!("XE01: a label has at most {LABEL_MAX} bytes");
+            let message = format!("XE01: the value of a label can have at most {LABEL_MAX} bytes");
             sink.add(Diagnostic::error(value.span, message));
         }
         terms.labels.insert(key.text.as_ref().to_owned(), text);
@@ -145,8 +150,10 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
     for (name, item) in names.iter().zip(items) {
         let known = expect::field(kind, "", name, item.span, sink).is_some();
         if known && !kind.sealable().contains(&name.as_str()) {
-            let message =
-                format!("`{name}` of `{}` cannot be sealed, because messages show it", kind.name());
+            let message = format!(
+                "`{name}` of `{}` cannot be sealed, because its value can appear in logs",
+                kind.name()
+            );
             let found = Diagnostic::error(item.span, message);
             sink.add(found.with_help(match kind.sealable() {
                 [] => {
@@ -159,14 +166,14 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
     names.into_iter().collect()
 }
 
-/// Checks that all sealed fields are published, and that `to` names each host. A seal works only
-/// for hosts whose keys are known, not for those that get a matching name or label later.
+/// Checks that all sealed fields are published, and that `to` names each host. Sealing encrypts for
+/// hosts with known keys, so it cannot include hosts that match a pattern or label only later.
 fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
     let entry = |name: &str| entries.iter().find(|one| &*one.key.text == name);
     let Some(seal) = entry("seal").map(|one| one.key.span) else { return };
     let unpublished = |only: &Vec<String>| terms.seal.iter().find(|name| !only.contains(name));
     if let Some(name) = terms.only.as_ref().and_then(unpublished) {
-        let message = format!("`{name}` is sealed, and `only` does not publish it");
+        let message = format!("`{name}` is sealed, but is not listed in `only`");
         sink.add(Diagnostic::error(seal, message).with_help("add it to `only`"));
     }
     let to = entry("to").map(|one| &one.value).filter(|to| !to.is_null());
@@ -190,7 +197,7 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
                 }
             }
         }
-        // This was already reported.
+        // `to` is invalid, which was already reported.
         _ => {}
     }
 }
@@ -219,17 +226,18 @@ mod tests {
             ("{to: [lb1, \"lb*\"], seal: [content]}", hosts("has `lb*`")),
             (
                 "{to: [lb1], seal: [mode]}",
-                "`mode` of `file` cannot be sealed, because messages show it".to_owned(),
+                "`mode` of `file` cannot be sealed, because its value can appear in logs"
+                    .to_owned(),
             ),
             ("{to: [lb1], seal: [contents]}", "`file` has no field `contents`".to_owned()),
             (
                 "{to: [lb1], seal: [content], only: [path]}",
-                "`content` is sealed, and `only` does not publish it".to_owned(),
+                "`content` is sealed, but is not listed in `only`".to_owned(),
             ),
         ] {
             assert_eq!(found("file", export), [wanted], "{export}");
         }
         let kv = found("kv", "{to: [lb1], seal: [value]}");
-        assert_eq!(kv[0], "`value` of `kv` cannot be sealed, because messages show it");
+        assert_eq!(kv[0], "`value` of `kv` cannot be sealed, because its value can appear in logs");
     }
 }

@@ -30,7 +30,7 @@ pub(crate) const KEYS: [&str; 12] = [
     "timeout",
 ];
 
-/// The whole range of numbers.
+/// All numbers that are not negative.
 const ANY: RangeInclusive<i64> = 0..=i64::MAX;
 const U32: RangeInclusive<i64> = 0..=u32::MAX as i64;
 
@@ -49,13 +49,13 @@ pub(crate) fn read(value: &Node, sink: &mut Findings) -> Meta {
     draft.finish(sink)
 }
 
-/// Meta parameters while they are read.
+/// The meta parameters that were read so far.
 #[derive(Default)]
 struct Draft {
     meta: Meta,
     rate: Option<(f64, Span)>,
     burst: Option<(u32, Span)>,
-    /// Whether there is a `burst` whose mistake was already reported.
+    /// Whether `burst` had an invalid value, which was already reported.
     burst_refused: bool,
 }
 
@@ -98,7 +98,7 @@ impl Draft {
                 self.burst = found.map(|burst| (burst, value.span));
             }
             "sema" => locks(value, meta, sink),
-            // The caller has checked that the key is one of these.
+            // The caller has checked that the key is in `KEYS`.
             _ => {}
         }
     }
@@ -162,7 +162,7 @@ fn in_units(value: &Node, unit: Duration) -> Option<u128> {
     Some(time.as_millis() / unit.as_millis())
 }
 
-/// A time that is not zero.
+/// Converts milliseconds to a duration. Zero gives `None`.
 fn millis(found: Option<i64>) -> Option<Duration> {
     found.filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.unsigned_abs()))
 }

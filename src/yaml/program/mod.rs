@@ -36,17 +36,17 @@ pub(super) fn read(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Prog
     program
 }
 
-/// The parts of a file, each read by itself.
+/// The content of a file before the checks that need the whole file.
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) program: Program,
     pub(super) shelf: ReadSoFar,
-    /// Whether the file contains a name for the graph. `None` if it is not a graph file.
+    /// Whether the file contains a name for the graph. `None` if the top level is not a map.
     pub(super) named: Option<bool>,
 }
 
-/// Reads each part separately. The document is dropped part by part, to save memory: with many
-/// resources, it is larger than the program.
+/// Reads the top-level sections without checking them against each other. Each YAML node is dropped
+/// once it is read, because the tree of a large file needs more memory than the program.
 pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Parts {
     let (mut program, mut shelf) = (Program::default(), ReadSoFar::default());
     let shape = "with `graph: NAME` and `resources:`";

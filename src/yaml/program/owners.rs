@@ -1,5 +1,5 @@
-//! Finds resources that manage the same object, such as a file, with different settings. They would
-//! revert each other's changes forever. Resources with `hosts` are not compared.
+//! Finds resources that manage the same object, such as a file, with different settings. Such
+//! resources would revert each other's changes forever. Resources with `hosts` are not compared.
 
 use std::collections::HashMap;
 
@@ -23,7 +23,8 @@ struct Owners<'a> {
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// Maximum number of whole-object resources to compare with; usually there is one.
+/// A resource is compared with at most this many entries of `Owners::whole`. Usually there is only
+/// one entry.
 const COMPARED_MAX: usize = 20;
 
 /// Reports conflicts and duplicates.
@@ -33,7 +34,8 @@ pub(crate) fn check<'a>(
     sink: &mut Findings,
 ) {
     let mut all: HashMap<String, Owners<'a>> = HashMap::new();
-    // `noop` resources change nothing, and received values are not known yet.
+    // Skip resources with `noop`, which change nothing, and resources with `recv`, whose values are
+    // not known yet.
     let known =
         |spec: &&ResourceSpec| spec.hosts.is_none() && !spec.meta.noop && spec.receives.is_empty();
     for spec in resources.filter(known) {

@@ -42,7 +42,7 @@ pub(crate) fn read(
     found
 }
 
-/// One sent value, with the positions of its names.
+/// The sending resource and the key of the sent value, with their positions in the file.
 struct Sender<'a> {
     kind: &'a Kind,
     name: (String, Span),
@@ -103,18 +103,18 @@ fn unknown_key(kind: &Kind, key: &str, span: Span, sink: &mut Findings) {
     sink.add_with_hint(found, || suggest(key, names, "known keys"));
 }
 
-/// Whether the field may be received. Reports a field that contains the location of the resource.
+/// Whether the field may be received. Reports an error if the field sets the path of the resource.
 fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool {
     if !kind.places().contains(&field.name) {
         return true;
     }
     let message = format!("`{}` of `{}` cannot be received", field.name, kind.name());
-    let help = "write the path; it sets the order of resources and must be known before they run";
+    let help = "set the path directly: quorate needs all paths in advance to order the resources";
     sink.add(Diagnostic::error(key.span, message).with_help(help));
     false
 }
 
-/// Whether the field has the same type as the sent value. Reports any other type.
+/// Whether the field has the same type as the sent value. Reports an error if the types differ.
 fn fits(kind: &Kind, field: &FieldDef, sender: &Sender<'_>, sink: &mut Findings) -> bool {
     let (sent, span) = &sender.key;
     if field.ty == sent.ty {

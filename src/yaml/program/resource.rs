@@ -1,5 +1,5 @@
-//! Reads one resource: its name with the export mark, its meta parameters, and the fields in the
-//! kind's table.
+//! Reads one resource: its name with an optional `@@` prefix, its meta parameters, and the fields
+//! in the kind's table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +18,11 @@ use crate::yaml::{expect, scalar};
 /// Data about the resources that were read so far.
 #[derive(Default)]
 pub(crate) struct ReadSoFar {
-    /// Unknown kinds that were already reported. Edges to them need no second message.
+    /// Unknown kinds that were already reported. Edges that name these kinds need no second
+    /// message.
     pub(crate) unknown_kinds: BTreeSet<String>,
-    /// The positions of resources with mistakes in their fields. If the kind reports a missing
-    /// field for such a resource, the earlier mistake may be the cause.
+    /// The indices of resources with mistakes in their fields. If the kind reports a missing field
+    /// for such a resource, the earlier mistake may be the cause.
     pub(crate) damaged: BTreeSet<usize>,
     /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,
@@ -44,7 +45,7 @@ impl ReadSoFar {
     }
 }
 
-/// The mark before a name for a resource that is exported but not applied on this host.
+/// The name prefix of a resource that is exported but not applied on this host.
 const MARK: &str = "@@";
 
 /// The keys that every resource can have, in addition to its kind's fields.
@@ -113,7 +114,7 @@ fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {
         ("", true) => "XE01: the name of an export is empty".to_owned(),
         ("", false) => "the name is empty".to_owned(),
         (_, true) if name.len() > NAME_BYTES_MAX => {
-            format!("XE01: the name of an export has at most {NAME_BYTES_MAX} bytes")
+            format!("XE01: the name of an export can have at most {NAME_BYTES_MAX} bytes")
         }
         (_, true) if name.chars().any(char::is_control) => {
             "XE01: the name of an export contains a control character".to_owned()
@@ -123,7 +124,7 @@ fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {
     sink.add(Diagnostic::error(span, wrong));
 }
 
-/// A resource while it is being read.
+/// The keys of a resource that were read so far.
 #[derive(Default)]
 struct Draft {
     name: Option<(String, Span)>,
@@ -177,7 +178,7 @@ impl Draft {
         }
     }
 
-    /// Reports a resource that receives from itself, or that receives and is exported.
+    /// Reports a resource that receives from itself, or an exported resource that has `recv`.
     fn check_receives(&self, id: &ResourceId, export: Option<&Export>, sink: &mut Findings) {
         for one in self.receives.values() {
             if one.receive.from == *id {
@@ -191,7 +192,8 @@ impl Draft {
         }
     }
 
-    /// The export settings, from the mark and the keys `export` and `hidden`, which must agree.
+    /// The export settings, from the `@@` prefix and the keys `export` and `hidden`, which must
+    /// agree.
     fn export(&self, marked: bool, span: Span, sink: &mut Findings) -> Option<Export> {
         for (key, setting) in [("export", self.exported), ("hidden", self.hidden)] {
             if let (true, Some((false, at))) = (marked, setting) {
@@ -217,8 +219,8 @@ impl Draft {
         exported.then(|| Export { hidden, terms: self.terms_of(hidden) })
     }
 
-    /// The terms of the export. A resource that is not applied on this host does not wait for
-    /// others.
+    /// The settings for publishing the export. A hidden resource does not run on this host, so it
+    /// is published without waiting for other resources.
     fn terms_of(&self, hidden: bool) -> Arc<Terms> {
         match (&self.terms, hidden) {
             (None, true) => Terms::usual(),

@@ -1,5 +1,5 @@
-//! Kinds, fields and meta parameters of mgmt that quorate does not support. They are reported by
-//! name. A test fails if a listed entry has become supported.
+//! Kinds, fields and meta parameters of mgmt that quorate does not support. Messages call them "not
+//! supported yet" instead of "unknown". A test fails if a listed entry has become supported.
 
 /// Kinds that mgmt's YAML files use.
 const KINDS: [&str; 15] = [
@@ -20,14 +20,14 @@ const KINDS: [&str; 15] = [
     "http:server",
 ];
 
-/// Fields by kind.
+/// Unsupported fields, by kind.
 const FIELDS: [(&str, &[&str]); 3] = [
     ("file", &["selinux"]),
     ("password", &["check_recovery"]),
     ("test", &["always_group", "compare_fail", "waitforerror"]),
 ];
 
-/// Meta parameters.
+/// Unsupported meta parameters.
 const META: [&str; 4] = ["dollar", "realize", "reset", "reverse"];
 
 pub(crate) fn kind(name: &str) -> bool {

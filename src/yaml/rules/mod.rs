@@ -1,5 +1,5 @@
-//! Reads the `collect` rules of a file. Rules in the format of mgmt are read here, full rules in
-//! `rule`.
+//! Reads the `collect` rules of a file. This module reads legacy rules, which have only mgmt's keys
+//! `kind` and `pattern`. The module `rule` reads all other rules, called full rules.
 
 pub(crate) mod policy;
 pub(crate) mod rule;
@@ -38,7 +38,8 @@ pub(super) fn read(
     shadowed(rules, sink);
 }
 
-/// Reads a file that contains only rules. They come after those of the graph file.
+/// Reads a file that contains only rules. These rules are applied after the rules in the graph
+/// file.
 pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<CollectRule> {
     let mut rules = Vec::new();
     let entries = expect::map(root, "a file of rules", "with `collect:`", sink).unwrap_or_default();
@@ -71,7 +72,9 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         let same = |one: &&CollectRule| matches!(one, CollectRule::Full(one) if one.id == rule.id);
         if earlier.iter().any(|one| same(&one)) {
             let message = format!("XC10 {}: another rule has this name", rule.label());
-            sink.add(Diagnostic::error(rule.span, message).with_help("give it another `rule`"));
+            sink.add(
+                Diagnostic::error(rule.span, message).with_help("choose another name in `rule`"),
+            );
         }
         let takes_all = |kind: &String, channel: &String| {
             earlier.iter().find_map(|one| match one {
@@ -94,13 +97,15 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         if let Some(taker) = takers.as_ref().and_then(|all| all.first()) {
             let message = format!("XC11 {}: {taker} takes all of its exports", rule.label());
             let found = Diagnostic::warning(rule.span, message);
-            sink.add(found.with_help("put it before that rule, or give that rule a `where`"));
+            sink.add(found.with_help(
+                "move this rule before the other rule, or narrow the other rule with `where`",
+            ));
         }
     }
 }
 
-/// Reports patterns without effect. All legacy rules of a kind act as one rule, with the last
-/// pattern.
+/// Warns about a `pattern` that a later rule overrides. All mgmt-style rules for one kind act as a
+/// single rule that uses the last `pattern`.
 fn superseded(rules: &[CollectRule], sink: &mut Findings) {
     let mut last: BTreeMap<&str, (&str, Span)> = BTreeMap::new();
     for rule in rules.iter().rev() {
@@ -127,8 +132,8 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
         }
     }
     let Some((kind, kind_span)) = kind else {
-        // Report the missing key only if there is no other error, which may be about a misspelling
-        // of this key.
+        // Report the missing key only if there is no other error. Another error may already report
+        // a misspelling of this key.
         if sink.mark() == before {
             sink.add(Diagnostic::error(item.span, format!("{rule}: `kind` is missing")));
         }
@@ -160,7 +165,8 @@ fn check_kind(
     Some(())
 }
 
-/// The directory that replaces the exported one. An empty text leaves paths unchanged, as in mgmt.
+/// Reads `pattern`, which replaces the directory part of exported paths. An empty text leaves paths
+/// unchanged, as in mgmt.
 fn directory(rule: &str, value: &Node, sink: &mut Findings) -> Option<String> {
     let text = scalar::text("pattern", value, sink).filter(|text| !text.is_empty())?;
     if !text.starts_with('/') {
@@ -170,7 +176,9 @@ fn directory(rule: &str, value: &Node, sink: &mut Findings) -> Option<String> {
     }
     if !text.ends_with('/') {
         let found = Diagnostic::error(value.span, format!("{rule}: pattern must end in \"/\""));
-        sink.add(found.with_help(format!("write `{text}/`: it replaces the directory")));
+        sink.add(found.with_help(format!(
+            "write `{text}/`: the pattern replaces the directory of each path"
+        )));
         return None;
     }
     Some(text)

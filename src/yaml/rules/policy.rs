@@ -1,4 +1,4 @@
-//! Reads and writes the export policy of a site in the form that operators use.
+//! Reads and writes the export policy of a site as YAML.
 
 use std::collections::BTreeMap;
 
@@ -105,7 +105,7 @@ fn rule(item: &Node, sink: &mut Findings) -> Option<PolicyRule> {
     Some(rule)
 }
 
-/// Whether the text is a pattern that can match more than one text.
+/// Whether the text contains glob characters.
 fn is_pattern(text: &str) -> bool {
     text.contains(['*', '?', '[', '{'])
 }
@@ -114,7 +114,7 @@ fn globs(name: &str, value: &Node, sink: &mut Findings) -> Option<Vec<String>> {
     let texts = expect::texts(&format!("`{name}`"), value, sink)?;
     if texts.is_empty() {
         let wrong = Diagnostic::error(value.span, format!("`{name}` is empty and matches nothing"));
-        sink.add(wrong.with_help("remove it to match all, or list some"));
+        sink.add(wrong.with_help("list at least one entry, or remove the key to match everything"));
     }
     if let Err(why) = Globs::new(&texts) {
         sink.add(Diagnostic::error(value.span, format!("`{name}`: {why}")));

@@ -1,5 +1,5 @@
-//! Reads a collect rule in its full form. Reports settings that can never work, or that would
-//! select more than they seem to.
+//! Reads a collect rule in quorate's own format (a "full rule"). Reports settings that can never
+//! work, or that would select more than they seem to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,12 @@ pub(crate) const KEYS: [&str; 24] = [
     "notify", "gather", "wait",
 ];
 
-/// Keys that a rule with `gather` cannot have, because it does not make a resource from each
-/// export.
+/// Keys that a rule with `gather` cannot have, because such a rule combines all exports into one
+/// resource.
 const NOT_WITH_GATHER: [&str; 7] = ["take", "drop", "as", "into", "set", "unset", "conflict"];
 
-/// Whether an item of `collect` is a full rule. Such a rule has a key that legacy rules do not
-/// have.
+/// Whether an item of `collect` is a full rule. A full rule has a known key other than mgmt's
+/// `kind` and `pattern`.
 pub(crate) fn is_full(item: &Node) -> bool {
     match &item.data {
         Data::Map(entries) => entries.iter().any(|entry| {
@@ -229,7 +229,10 @@ impl<'a> Reader<'a> {
         for name in &names {
             let known = self.of.iter().any(|kind| kind.fields().iter().any(|one| one.name == name));
             if !known && !self.of.is_empty() {
-                self.say(value.span, format!("`{key}`: no kind of the rule has a field `{name}`"));
+                self.say(
+                    value.span,
+                    format!("`{key}`: none of the rule's kinds has a field `{name}`"),
+                );
             }
         }
         names
@@ -324,8 +327,8 @@ impl<'a> Reader<'a> {
         rule.expect = expect;
     }
 
-    /// Reads `max_drop` and `hold`: the largest sudden drop in the number of exports, and how long
-    /// a larger one is ignored.
+    /// Reads `max_drop` or `hold`. `max_drop` limits how much the number of exports may fall at
+    /// once. After a larger drop, the rule keeps the previous exports for the time in `hold`.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {
@@ -427,8 +430,8 @@ impl<'a> Reader<'a> {
         Some(Wait { quiet, max })
     }
 
-    /// Checks that need the whole rule: keys that exclude each other, and consents that its kinds
-    /// need.
+    /// Checks that need the whole rule: keys that exclude each other, and the `allow` entries that
+    /// the rule's kinds need.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

@@ -15,7 +15,7 @@ pub(crate) const MATCHER_KEYS: [&str; 6] = ["is", "glob", "regex", "in", "not", 
 pub(crate) const WHERE_KEYS: [&str; 9] =
     ["name", "host", "labels", "host_labels", "fields", "if", "any", "all", "not"];
 
-/// `[GLOB, ...]` or `{labels: {KEY: MATCHER, ...}}`.
+/// Reads a host selector: `[GLOB, ...]` or `{labels: {KEY: MATCHER, ...}}`.
 pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<HostSelector> {
     match &value.data {
         Data::List(_) => {
@@ -201,7 +201,7 @@ pub(crate) fn chooses_hosts(condition: &Where) -> bool {
     }
 }
 
-/// Whether a matcher selects certain texts, and not just all texts or all except some.
+/// Whether a matcher names specific values. False for a matcher such as `*`, and for a negation.
 fn chooses(matcher: &Matcher) -> bool {
     match matcher {
         Matcher::Is(_) => true,

@@ -1,5 +1,5 @@
 //! Reads fields that a rule or an export sets. The values have the types of the kind's fields, and
-//! their texts are templates.
+//! text values are templates.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
 
-/// A map of fields.
+/// Reads a map of fields, such as `set`.
 pub(crate) fn read(
     lead: &str,
     kinds: &[&Kind],
@@ -29,7 +29,7 @@ pub(crate) fn read(
     set
 }
 
-/// Reads one field. Each of these kinds must have it.
+/// Reads one field. Every kind in `kinds` must have that field.
 pub(crate) fn field(
     lead: &str,
     kinds: &[&Kind],

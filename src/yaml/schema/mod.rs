@@ -1,7 +1,8 @@
-//! The JSON Schema (2020-12) of a graph file. It is made from the tables that the reader uses.
+//! The JSON Schema (2020-12) of a graph file. The schema is generated from the same key tables that
+//! the parser uses.
 //!
-//! `quorate check` also finds mistakes that a schema cannot express: duplicate names, edges without
-//! an end, cycles, and invalid values.
+//! `quorate check` also finds mistakes that a schema cannot express: duplicate names, edges to
+//! missing resources, cycles, and invalid values.
 
 use serde_json::{Map, Value, json};
 
@@ -28,7 +29,7 @@ const META: [(&str, &str, &str); 12] = [
     ("poll", "int", "seconds between two runs; 0 (the default) watches for changes instead"),
     ("retry", "int", "how often a failed run is retried; -1 retries until it succeeds"),
     ("retryreset", "bool", "a successful run resets the retry count; default: true"),
-    ("rewatch", "bool", "a new version of the graph restarts the resource if it has failed"),
+    ("rewatch", "bool", "restart a failed resource whenever a new version of the graph is loaded"),
     ("sema", "list", "locks to hold during a run: `NAME`, or `NAME:COUNT` for COUNT runs at once"),
     ("timeout", "int", "the longest duration of one run in milliseconds"),
 ];
@@ -94,7 +95,7 @@ fn schema_with(kinds: &[&Kind]) -> Value {
     schema["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     schema["title"] = json!("a quorate graph file");
     schema["$defs"] = Value::Object(defs);
-    // The reader ignores this key with a warning, because graphs do not run over ssh.
+    // quorate ignores this key with a warning, because graphs do not run over ssh.
     schema["properties"]["remote"] = json!({"deprecated": true, "description": "has no effect"});
     schema
 }
@@ -116,7 +117,7 @@ fn resource(kind: &Kind) -> Value {
     for key in resource::COMMON_KEYS {
         properties.insert(key.to_owned(), common_key(key));
     }
-    // The reader ignores these keys with a warning. mgmt ignores them silently.
+    // quorate ignores these keys with a warning. mgmt ignores them silently.
     let idle = ["pollint"].into_iter().chain((kind.name() == "exec").then_some("state"));
     for key in idle {
         let nothing = json!({"deprecated": true, "description": "has no effect"});
@@ -187,7 +188,7 @@ fn meta_key(key: &str) -> Value {
 fn sender_key(key: &str) -> Value {
     match key {
         "kind" => reference("kind", "the kind of the resource that sends"),
-        "name" => reference("name", "its name"),
+        "name" => reference("name", "the name of the resource that sends"),
         "key" => reference("name", "the name of the sent value"),
         _ => Value::Null,
     }
@@ -209,7 +210,7 @@ fn common_key(key: &str) -> Value {
     match key {
         "name" => reference(
             "name",
-            "the name; `@@` before it exports the resource without applying it here",
+            "the name; the prefix `@@` exports the resource without applying it here",
         ),
         "meta" => reference("meta", "meta parameters, which all kinds have"),
         "recv" => json!({"description": "fields that get their values from other resources",
@@ -224,8 +225,8 @@ fn common_key(key: &str) -> Value {
 fn edge_key(key: &str) -> Value {
     match key {
         "name" => reference("text", "a name for the edge"),
-        "from" => reference("end", "runs first"),
-        "to" => reference("end", "runs after `from`"),
+        "from" => reference("end", "the resource that runs first"),
+        "to" => reference("end", "the resource that runs after `from`"),
         "notify" => reference("bool", "a change of `from` refreshes `to`"),
         _ => Value::Null,
     }
@@ -234,7 +235,7 @@ fn edge_key(key: &str) -> Value {
 fn end_key(key: &str) -> Value {
     match key {
         "kind" => reference("kind", "the kind of the resource"),
-        "name" => reference("name", "its name, without any `@@`"),
+        "name" => reference("name", "the name of the resource, without any `@@`"),
         _ => Value::Null,
     }
 }

@@ -1,12 +1,13 @@
-//! The part of the schema for rules, conditions, and the terms of an export. It treats patterns and
-//! templates as plain texts.
+//! The part of the schema for rules, conditions, and export settings. The schema treats patterns
+//! and templates as plain texts.
 
 use serde_json::{Value, json};
 
 use super::{object, reference};
 use crate::yaml::rules::{rule, select};
 
-/// A rule in the format of mgmt or in the full one. Editors suggest the keys of both.
+/// A collect rule in mgmt's format or in quorate's format. Editors suggest the keys of both
+/// formats.
 pub(super) fn rule_of_any_form() -> Value {
     let keys: Vec<&'static str> = rule::KEYS.into_iter().chain(["pattern"]).collect();
     object(&keys, rule_key, &["kind"])
@@ -28,9 +29,7 @@ pub(super) fn matcher() -> Value {
     let one = |key: &'static str| match key {
         "in" => reference("texts", "one of these texts"),
         "exists" => reference("bool", "whether the label exists"),
-        "not" => {
-            reference("matcher", "does not match this; a missing label or field never matches")
-        }
+        "not" => reference("matcher", "negates a matcher; a missing label or field never matches"),
         "is" => reference("name", "exactly this text"),
         "glob" => reference("name", "a pattern with `*`, `?`, `[a-c]` and `{a,b}`"),
         "regex" => reference("name", "a regular expression that matches the whole text"),
@@ -56,7 +55,7 @@ pub(super) fn where_key(key: &str) -> Value {
     };
     match key {
         "name" => reference("matcher", "the published name"),
-        "host" => reference("matcher", "the host that exports it"),
+        "host" => reference("matcher", "the name of the exporting host"),
         "labels" => reference("labels", "labels of the export"),
         "host_labels" => reference("labels", "labels that an operator gave the exporting host"),
         "fields" => reference("labels", "fields of the export"),
@@ -83,12 +82,12 @@ pub(super) fn term(key: &str) -> Value {
         }
         "lifetime" => json!({"type": ["string", "null"],
             "pattern": "^(session|permanent|[0-9]+[smhd])$",
-            "description": "when the export expires: `session` when its host goes away, \
-                `permanent` never; a duration such as `10m` starts when the host was last \
-                present"}),
+            "description": "when the export expires: `session` (when its host is no longer \
+                present), `permanent` (never), or a duration such as `10m` (that long after the \
+                host was last present)"}),
         "when" => json!({"enum": ["ready", "declared", null],
-            "description": "when to publish: `ready` after the resources before it have succeeded, \
-                `declared` immediately"}),
+            "description": "when to publish: `ready` (after the preceding resources have \
+                succeeded) or `declared` (immediately)"}),
         _ => Value::Null,
     }
 }
@@ -145,7 +144,7 @@ fn rule_key(key: &str) -> Value {
         "conflict" => {
             json!({"description": "which export to use when hosts export different values",
             "anyOf": [{"enum": ["hold", "newest", null]},
-                object(&["prefer"], |_| reference("texts", "hosts, best first"), &["prefer"])]})
+                object(&["prefer"], |_| reference("texts", "hosts by priority"), &["prefer"])]})
         }
         "gone" => json!({"enum": ["forget", "freeze", "remove", null],
             "description": "what to do with a resource whose export was withdrawn"}),
@@ -154,12 +153,12 @@ fn rule_key(key: &str) -> Value {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",
                     "description": "the largest sudden drop in the export count, such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
-                    "description": "how long a larger drop is ignored; default: `10m`"}),
+                    "description": "how long to ignore a drop above `max_drop`; default: `10m`"}),
                 _ => reference("int", "the lowest or highest number of exports"),
             };
             json!({"anyOf": [{"type": "null"},
                 object(&["hold", "max", "max_drop", "min"], one, &[])],
-                "description": "expected number of exports; otherwise, the last set is kept"})
+                "description": "limits for the export count; outside them, the last set is kept"})
         }
         "wait" => wait(),
         "after" => {

@@ -1,5 +1,4 @@
-//! The keys of maps while a document is read. Each text is stored once, and each map contains a key
-//! only once.
+//! Handles map keys during parsing: shares one copy of equal keys, and reports duplicate keys.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -8,8 +7,8 @@ use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The highest number of different keys that are shared. It exceeds the total number of fields of
-/// all kinds.
+/// The highest number of different keys that are shared. The limit exceeds the total number of
+/// fields of all kinds.
 const KEYS_MAX: usize = 1_000;
 
 /// The keys of a map with their positions.
@@ -33,7 +32,7 @@ impl Keys {
     }
 }
 
-/// The meaning of the next value in a map.
+/// The role of the next YAML node in a map.
 pub(crate) enum NextValue {
     /// A key.
     Key,
@@ -45,7 +44,7 @@ pub(crate) enum NextValue {
     Refused,
 }
 
-/// The meaning of the value after this key.
+/// Records a key, and reports it if it is a duplicate. Returns the role of the next node.
 pub(crate) fn accept(
     text: Rc<str>,
     plain: bool,

@@ -16,11 +16,12 @@ struct Change {
     at: usize,
     /// The number of characters that this change removed.
     shorter: usize,
-    /// The number of characters that were removed up to here.
+    /// The number of characters that this change and all earlier changes removed.
     before: usize,
 }
 
-/// A text with the same meaning that the parser accepts. `None` if no change is needed.
+/// Rewrites the text into an equivalent form that the parser accepts. `None` if no change is
+/// needed.
 pub(crate) fn mend(text: &str) -> Option<Mended> {
     let (mut out, mut changes) = (String::with_capacity(text.len()), Vec::new());
     let (mut rest, mut at, mut before) = (text, 0, 0);
@@ -62,7 +63,7 @@ fn halves(text: &str) -> Option<(char, usize)> {
 }
 
 impl Mended {
-    /// The position in the original text.
+    /// Converts a position in the rewritten text to the position in the original text.
     pub(crate) fn original(&self, at: usize) -> usize {
         let before = self.changes.partition_point(|one| one.at < at);
         at + self.changes[..before].last().map_or(0, |one| one.before)

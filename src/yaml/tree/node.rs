@@ -1,7 +1,7 @@
 //! The tree of a YAML document: raw texts with their positions. Aliases and merge keys are
 //! resolved.
 //!
-//! Scalars have no type yet, because only the reader of a field knows which types it accepts.
+//! Scalars have no type yet, because the type depends on the field that a scalar belongs to.
 
 use std::rc::Rc;
 
@@ -19,7 +19,7 @@ pub(crate) struct Node {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Weight {
     pub(crate) values: usize,
-    /// The length of all texts in it.
+    /// The total length of all scalars in the value, in bytes.
     pub(crate) bytes: usize,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Data {
     Scalar {
         text: String,
         /// Whether the scalar is neither quoted, nor a block, nor tagged as text. Its text may then
-        /// stand for null, a number or a truth value.
+        /// stand for null, a number or a boolean.
         plain: bool,
     },
     List(Vec<Rc<Node>>),

@@ -20,7 +20,7 @@ use crate::yaml::findings::Findings;
 const DEPTH_MAX: usize = 64;
 
 /// The highest number of values in a document after its aliases were expanded. A resource has about
-/// seven, and an edge nine.
+/// seven values, and an edge about nine.
 pub(crate) const VALUES_MAX: usize = 4_000_000;
 
 /// The highest total length of all texts after aliases were expanded, in bytes. Each use of an
@@ -33,12 +33,11 @@ const START: Span = Span { start: 0, end: 0, line: 1, column: 1 };
 /// A parsed YAML document.
 pub(crate) struct Document {
     pub(crate) root: Rc<Node>,
-    /// Whether it contains no anchor, no alias and no tag.
+    /// Whether the document contains no anchor, no alias and no tag.
     pub(crate) is_plain: bool,
 }
 
-/// The only document in the text. `None` if the text cannot be read to its end. The reason is then
-/// reported.
+/// Parses the text as one YAML document. If parsing fails, reports the reason and returns `None`.
 pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("the file is larger than {} MiB", TEXT_BYTES_MAX >> 20);
@@ -50,7 +49,7 @@ pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
     plain_document(text).or_else(|| parsed_document(text, sink))
 }
 
-/// The document as the YAML parser reads it.
+/// Parses the text with the full YAML parser.
 pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Document> {
     let places = Places::of(text);
     if let Some(at) = text.chars().position(|c| c == '\0') {
@@ -96,7 +95,8 @@ fn mended(text: &str, places: &Places, sink: &mut Findings) -> Option<Rc<Node>> 
     Some(root)
 }
 
-/// Parses a text that does not need the YAML parser and has no mistakes.
+/// Parses the text with the fast parser in [`plain`]. Returns `None` if the text needs the full
+/// YAML parser or has mistakes.
 pub(crate) fn plain_document(text: &str) -> Option<Document> {
     let mut scratch = Findings::default();
     let mut builder = Builder::new(&mut scratch);
@@ -118,13 +118,14 @@ struct Stop;
 struct Builder<'a> {
     sink: &'a mut Findings,
     open: Vec<Open>,
-    /// `None` while the anchored value is incomplete. An alias to it would then expand forever.
+    /// The value of each anchor. `None` while the value is still being parsed, because an alias
+    /// inside its own anchor would expand forever.
     anchors: HashMap<usize, Option<Rc<Node>>>,
     keys: Keys,
     root: Option<Rc<Node>>,
     weight: Weight,
     is_plain: bool,
-    /// The rewritten text, if that is parsed instead of the original one.
+    /// The rewritten text to parse instead of the original, if any.
     mended: Option<Mended>,
 }
 
@@ -193,7 +194,7 @@ impl<'a> Builder<'a> {
                 let weight = Weight { values: 1, bytes: text.len() };
                 self.count(weight, span)?;
                 let plain = tag::is_plain(style, tag.as_deref(), span, self.sink);
-                // Most scalars are keys, and only their text is kept.
+                // Most scalars are keys. Keep only their text, without allocating a node.
                 if anchor == 0
                     && let Some(Open { kind: OpenKind::Map { seen, key, .. }, weight: all, .. }) =
                         self.open.last_mut()
@@ -241,8 +242,8 @@ impl<'a> Builder<'a> {
         if anchor != 0 {
             self.anchors.insert(anchor, None);
         }
-        // The position of a list or map is only its start. Its whole range would underline half of
-        // the file.
+        // Keep only the start position of a list or map. With the whole range, a message could
+        // underline half of the file.
         let span = Span { end: span.start, ..span };
         self.open.push(Open { span, anchor, weight, kind });
         Ok(())
@@ -369,7 +370,7 @@ impl<'a> Builder<'a> {
             "a graph file has only one YAML document; a second one starts here",
         );
         self.sink.add(
-            found.with_help("remove the `---` above it, or move this document to its own file"),
+            found.with_help("remove the preceding `---`, or move this document to its own file"),
         );
         Ok(())
     }

@@ -16,11 +16,11 @@ pub(crate) struct Places {
 /// The position of one character.
 #[derive(Clone, Copy)]
 struct Mark {
-    /// Its byte position.
+    /// The byte offset of the character.
     byte: usize,
-    /// Its line, starting at 1.
+    /// The line number, starting at 1.
     line: usize,
-    /// The number of the first character in this line.
+    /// The character index at which this line starts.
     line_start: usize,
 }
 
@@ -55,8 +55,8 @@ impl Places {
         Places { marks, last: Cell::new((0, Mark { byte: 0, line: 1, line_start: 0 })) }
     }
 
-    /// The position of the character number `index`, starting at 0. After the end of the text, this
-    /// is the end.
+    /// The position of the character number `index`, starting at 0. An index past the end gives the
+    /// end of the text.
     fn mark(&self, text: &str, index: usize) -> Mark {
         let last = self.marks.len().saturating_sub(1);
         let at = (index / STRIDE).min(last);
@@ -85,7 +85,7 @@ impl Places {
         Span { start: byte, end: byte, line, column: index.saturating_sub(line_start) + 1 }
     }
 
-    /// The range from one character up to another one, which is excluded.
+    /// The span of the characters `from..to`.
     pub(crate) fn between(&self, text: &str, from: usize, to: usize) -> Span {
         let start = self.at(text, from);
         Span { end: self.mark(text, to).byte.max(start.start), ..start }

@@ -4,9 +4,9 @@
 //! Each line is an entry of a map or an item of a list. Its value is a word, a quoted text on the
 //! same line, or a map of words in braces. There are no comments, no empty lines and only ASCII
 //! characters. Most generated files look like this. The YAML parser needs 150 instructions for each
-//! byte, which would be most of the start time. The YAML parser still reads all other texts,
-//! including those with mistakes. Both parsers return the same tree with the same positions. A test
-//! compares them.
+//! byte, which would be most of the agent's startup time. The YAML parser still reads all other
+//! texts, including those with mistakes. Both parsers return the same tree with the same positions.
+//! A test compares them.
 
 use std::borrow::Cow;
 
@@ -20,8 +20,8 @@ pub(crate) trait Taker {
     fn take(&mut self, event: Event<'_>, span: Span) -> Option<()>;
 }
 
-/// Reads a text. Returns `None` if it needs the YAML parser. Ignore all previous events in that
-/// case.
+/// Reads a text. Returns `None` if the text needs the full YAML parser. The caller must then
+/// discard the events that `taker` has received.
 pub(crate) fn read(text: &str, taker: &mut impl Taker) -> Option<()> {
     if !text.is_ascii() {
         return None;
@@ -45,7 +45,7 @@ struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// The range from one column up to another one, which is excluded. Columns start at 0.
+    /// The span of the columns `from..to`. Columns start at 0.
     fn span(&self, from: usize, to: usize) -> Span {
         let (start, end) = (self.start + from, self.start + to);
         Span { start, end, line: self.number, column: from + 1 }
@@ -96,8 +96,8 @@ impl<T: Taker> Lines<'_, T> {
         self.entry(line, inner)
     }
 
-    /// Closes the lists and maps that the line does not belong to, and opens the one that it
-    /// starts.
+    /// Closes the lists and maps that the line does not belong to, and opens a new list or map if
+    /// the line starts one.
     fn enter(&mut self, line: Line<'_>, column: usize, of: Open) -> Option<()> {
         match std::mem::replace(&mut self.wanted, Wanted::More) {
             Wanted::Root => {
@@ -141,7 +141,7 @@ impl<T: Taker> Lines<'_, T> {
         self.taker.take(event, Span::default())
     }
 
-    /// A key, with its value if that is on the same line.
+    /// Reads a key, and also its value if the value is on the same line.
     fn entry(&mut self, line: Line<'_>, column: usize) -> Option<()> {
         let key = key(line.rest(column))?;
         self.word(line, column, key)?;
@@ -187,7 +187,8 @@ impl<T: Taker> Lines<'_, T> {
     }
 
     fn end(mut self) -> Option<()> {
-        // The YAML parser handles keys without a value, and texts without a key.
+        // Leave the text to the full YAML parser if the last key has no value, or if there is no
+        // key.
         matches!(self.wanted, Wanted::More).then_some(())?;
         while !self.open.is_empty() {
             self.close()?;
@@ -208,7 +209,7 @@ fn key(text: &str) -> Option<&str> {
 /// The longest key, in bytes. The YAML parser accepts at most 1024.
 const KEY_MAX: usize = 256;
 
-/// Whether an unquoted text has the same meaning at any position.
+/// Whether the text is a simple word, which YAML reads as the same unquoted scalar in any context.
 fn is_word(text: &str) -> bool {
     let is_inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_./~+=-".contains(&byte);
     let first = text.bytes().next();
@@ -216,7 +217,7 @@ fn is_word(text: &str) -> bool {
         && text.bytes().all(is_inside)
 }
 
-/// Whether the text consists of such words with single spaces between them.
+/// Whether the text consists of simple words ([`is_word`]) with single spaces between them.
 fn is_words(text: &str) -> bool {
     text.split(' ').all(is_word)
 }

@@ -31,7 +31,7 @@ pub(crate) fn shown(text: &str) -> String {
     text.chars().map(escaped).collect()
 }
 
-/// The name of the first invisible character in a text, for people.
+/// The name of the first invisible character in a text, for messages.
 pub(crate) fn named(text: &str) -> Option<String> {
     let found = text.chars().find_map(|c| Some((c, invisible(c)?)));
     found.map(|(c, name)| format!("{name} (U+{:04X})", u32::from(c)))
@@ -56,7 +56,7 @@ pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     }
 }
 
-/// Finds a character that only looks like a space, in an invalid text.
+/// Searches an invalid file for a character that looks like a space but is not one.
 pub(crate) fn strange_space(text: &str) -> Option<Diagnostic> {
     if text.is_ascii() {
         return None;
@@ -114,11 +114,10 @@ fn spaces(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
                 let what = named(&line.text[at..])?;
                 let span = line.place(at, at + c.len_utf8());
                 let found = Diagnostic::error(span, format!("{what} is used instead of a space"));
-                return Some(
-                    found.with_help(
-                        "replace it with a normal space; it often comes with pasted text",
-                    ),
-                );
+                return Some(found.with_help(
+                    "replace it with a normal space; such characters often come from pasted \
+                         text",
+                ));
             }
             _ if c == ' ' && before.is_none() => {}
             _ => before = Some(c),
@@ -186,7 +185,7 @@ fn colon(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     Some(found.with_help(format!("write a colon and a space: `{key}: {}`", brief(value.trim()))))
 }
 
-/// Adds help to messages about a text that can be parsed.
+/// Suggests quotes if YAML has read an unquoted `{{ ... }}` template as a map.
 pub(crate) fn explain(text: &str, found: &mut [Diagnostic]) {
     for one in found.iter_mut().filter(|one| one.help.is_none()) {
         let rest = text.get(one.span.start..).unwrap_or_default();
@@ -211,7 +210,8 @@ pub(in crate::yaml) fn brief(text: &str) -> String {
 mod tests {
     use crate::yaml::parse;
 
-    /// The first error in a graph with this line among the fields of a file, as line and text.
+    /// Parses a graph whose `file` resource contains this line. Returns the first error with its
+    /// line number.
     fn first(line: &str) -> String {
         let text = format!(
             "graph: t\nresources:\n  file:\n  - name: /tmp/a\n    {line}\n    mode: \"0600\"\n"
@@ -250,7 +250,7 @@ mod tests {
             (
                 "content:\u{a0}x",
                 "5: a no-break space (U+00A0) is used instead of a space; replace it with a \
-                 normal space; it often comes with pasted text",
+                 normal space; such characters often come from pasted text",
             ),
             (
                 "content\u{200b}: x",

@@ -21,8 +21,8 @@ impl Known {
         Some(Known { text: text.to_owned(), program: program?, seams })
     }
 
-    /// Whether this edit can be applied, and whether it is in place. Checks that the result is
-    /// equal to the result of reading the whole text.
+    /// Applies the edit and returns its `in_place` flag, or `None` if the whole text must be read.
+    /// Checks that the result is equal to the result of reading the whole text.
     fn edit(&mut self, new: &str) -> Result<Option<bool>, String> {
         let Some(edit) = edit(&self.text, &self.program, &self.seams, new) else {
             return Ok(None);
@@ -91,7 +91,7 @@ fn resources_that_come_and_go_are_read_alone() {
         ("  - name: two\n", "  - name: between\n  - name: two\n", Some(false)),
         ("    - path: /tmp/a\n      name: a\n      content: 'x'\n", "", Some(false)),
         ("name: b", "name: d", Some(false)),
-        // The edge then has no end.
+        // The edge then refers to a missing resource.
         ("  - name: one\n    comment: first\n", "", None),
         ("name: b", "name: a", None),
     ];
@@ -253,7 +253,8 @@ pub(in crate::yaml) fn changed(text: &str, (at, size, piece): &(Index, usize, St
     let end = text.floor_char_boundary((start + size % 13).min(text.len())).max(start);
     let line = |at: usize| text[..at].rfind('\n').map_or(0, |at| at + 1);
     let put = |start, end, piece: &str| format!("{}{piece}{}", &text[..start], &text[end..]);
-    // Most changes at random positions cause mistakes, so other changes are needed, too.
+    // Most changes at random positions make the text invalid, so also change whole entries and
+    // single words.
     let dashes = text.match_indices("- ").map(|(at, _)| at);
     let mut entries = dashes.filter(|at| text[line(*at)..*at].trim().is_empty()).map(line);
     let entry = entries.find(|at| *at >= start);

@@ -26,7 +26,7 @@ fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldErro
     find("noop").expect("it is a kind").build(id, &Fields::new())
 }
 
-/// A file in which `thing[b]` has this `recv`, besides `thing[a]` and `mute[m]`.
+/// A graph file with `mute[m]`, `thing[a]` and `thing[b]`, where `thing[b]` has this `recv`.
 fn file(recv: &str) -> String {
     format!(
         "graph: g\nresources:\n  mute:\n  - name: m\n  thing:\n  - name: a\n  - name: b\n    \
