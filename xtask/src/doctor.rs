@@ -62,7 +62,7 @@ fn local() -> Finding {
 }
 
 /// There are two ways to delay packets: with the kernel's `netem`, or with `netshim` if the kernel
-/// lacks it. The result has one line for both.
+/// lacks it. `doctor` tests both ways and reports them in one line.
 const DELAY: &str = "delay";
 const QUEUE: &str = "queue";
 
@@ -153,8 +153,8 @@ async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
     }
 }
 
-/// Combines the results of the two ways to delay packets. The second one matters only if the first
-/// one does not work.
+/// Combines the results of the two ways to delay packets. `netshim` matters only if `netem` does
+/// not work.
 fn one_delay(mut findings: Vec<Finding>) -> Vec<Finding> {
     let queue = findings.iter().position(|finding| finding.what == QUEUE);
     let queue = queue.map(|at| findings.remove(at));

@@ -20,9 +20,9 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run the steps in the README of each example and compare the output
+    /// Run the steps in the README of each example and check that they print the output shown there
     Run {
-        /// Names of the examples; all by default
+        /// Names of the examples [default: all examples]
         names: Vec<String>,
         /// Only list the examples
         #[arg(long)]
@@ -57,7 +57,7 @@ fn absent(name: &str, known: &[String]) -> anyhow::Error {
 /// Describes the cluster for an example.
 ///
 /// # Errors
-/// There is no such example, or it has a mistake.
+/// There is no such example, or its README is invalid.
 pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     let library = Library::own();
     let known = library.examples()?;

@@ -1,4 +1,5 @@
-//! Handles Ctrl-C and other stop signals: the first one asks a command to stop, the second ends it.
+//! Handles Ctrl-C and other stop signals: the first one asks a command to stop, the second ends the
+//! process immediately.
 //!
 //! A command that has changes to undo calls [`Stop::hold`] and then handles the first signal
 //! itself. Any other command is cancelled by dropping its future.
@@ -26,12 +27,13 @@ impl Stop {
         (sender, Stop { code, held: Arc::default() })
     }
 
-    /// From now on, the command undoes its changes itself after a signal.
+    /// Prevents the first signal from cancelling the command. The command must then notice the stop
+    /// request and undo its changes.
     pub(crate) fn hold(&self) {
         self.held.store(true, Ordering::SeqCst);
     }
 
-    /// Nothing is left to undo, so the command can be dropped from now on.
+    /// Lets a signal cancel the command again. Call this when nothing is left to undo.
     pub(crate) fn release(&self) {
         self.held.store(false, Ordering::SeqCst);
     }

@@ -1,4 +1,5 @@
-//! A cluster for a test, an example or a chapter, which is removed when it is dropped.
+//! A lab is a temporary cluster for a test, an example or a chapter. Dropping the [`Lab`] removes
+//! the cluster.
 //!
 //! The interface is blocking, because its callers work step by step. Several threads can use it at
 //! the same time.
@@ -33,7 +34,7 @@ use crate::interrupt::{Hangup, Stop};
 use crate::paths::Exit;
 use crate::ui::Ui;
 
-/// Time limit until a cluster with running agents has a quorum.
+/// How long to wait for the agents of a new cluster to reach a quorum.
 const READY: Duration = Duration::from_secs(30);
 
 /// A file to put into a node before its agent starts.
@@ -43,7 +44,7 @@ pub(crate) struct NodeFile {
     pub(crate) node: String,
     /// Absolute path in the node. Missing parent folders are created with mode 0755.
     pub(crate) path: String,
-    /// Its content.
+    /// The content of the file.
     pub(crate) bytes: Vec<u8>,
 }
 
@@ -56,18 +57,18 @@ pub(crate) struct LabSpec {
     pub(crate) nodes: u8,
     /// Number of voters (`--ideal-cluster-size`).
     pub(crate) voters: u8,
-    /// The owner of the cluster.
+    /// Whether the cluster belongs to a user or is temporary.
     pub(crate) lease: Lease,
-    /// The agent in its nodes.
+    /// Whether and how the nodes run an agent.
     pub(crate) agent: Agent,
     /// Files that are copied before any node starts.
     pub(crate) files: Vec<NodeFile>,
-    /// The folder for the logs of its nodes if they do not become ready.
+    /// The folder in which the nodes' logs are saved if the cluster does not become ready.
     pub(crate) logs: Option<PathBuf>,
 }
 
-/// A running cluster. Dropping it removes it, even after a panic. SIGINT, SIGTERM and SIGHUP also
-/// remove it before the process ends.
+/// A running cluster. Dropping this value removes the cluster, even after a panic. SIGINT, SIGTERM
+/// and SIGHUP also remove it before the process ends.
 #[derive(Debug)]
 pub(crate) struct Lab {
     spec: LabSpec,
@@ -76,13 +77,13 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// Builds the image if needed, creates the cluster and waits. It waits up to 30 s for a quorum.
-    /// If the agents are started by hand, it waits only for the containers. It first removes a
-    /// leftover cluster of the same name.
+    /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. If the
+    /// agents are started by hand, it waits only for the containers. It first removes a leftover
+    /// cluster of the same name.
     ///
     /// # Errors
     /// The same errors as `cluster up`. All new objects are then removed. If a cluster of this name
-    /// is in use, that is a conflict.
+    /// is in use, the function fails with a conflict.
     pub(crate) fn up(spec: LabSpec) -> anyhow::Result<Lab> {
         watch_signals();
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
@@ -105,7 +106,7 @@ impl Lab {
     /// name. Builds the image first. The cluster is removed like any other lab.
     ///
     /// # Errors
-    /// No engine answers, or there is no image.
+    /// No engine answers, or the image cannot be built.
     pub(crate) fn promised(name: &str, nodes: u8) -> anyhow::Result<Lab> {
         watch_signals();
         remember(name);
@@ -141,7 +142,7 @@ impl Lab {
         &self.spec.name
     }
 
-    /// The host names of its nodes, in order.
+    /// The host names of the nodes, sorted by number.
     pub(crate) fn nodes(&self) -> Vec<String> {
         (1..=self.spec.nodes).map(names::node).collect()
     }
@@ -155,7 +156,8 @@ impl Lab {
         timeout: Duration,
     ) -> anyhow::Result<Output> {
         runtime()?.block_on(async {
-            // Use the name, which saves the request for the id. Examples run many commands.
+            // Address the container by name. This saves one engine request for each of the many
+            // commands in an example.
             let id = self.container(node)?;
             Ok(command::shell(&self.engine, &id, command, timeout).await?)
         })
@@ -205,8 +207,8 @@ impl Lab {
         })
     }
 
-    /// The output of the node's main process as lines. Standard output and standard error are in
-    /// the engine's order.
+    /// The output of the node's main process as lines. Standard output and standard error are mixed
+    /// in the order in which the engine received them.
     pub(crate) fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
         runtime()?.block_on(async {
             let lines = logs::all(&self.engine, &self.container(node)?).await?;
@@ -304,10 +306,10 @@ async fn remove(engine: &Engine, cluster: &str) -> anyhow::Result<()> {
     down::remove(engine, &ours).await.map(|_| ())
 }
 
-/// The key of the current image for nodes.
+/// The digest of the current node image.
 ///
 /// # Errors
-/// No engine answers, or there is no image.
+/// No engine answers, or the image cannot be built.
 pub(crate) fn image_key() -> anyhow::Result<String> {
     runtime()?.block_on(async {
         let engine = Engine::connect().await?;
@@ -345,7 +347,8 @@ static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 /// lab would be left behind.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
-    // Check this under the lock. The clean-up sets `ENDING` before it reads the names.
+    // Check `ENDING` while holding the lock. The clean-up sets `ENDING` before it reads the names,
+    // so it cannot miss a lab.
     if !ENDING.1.requested() {
         live.insert(name.to_owned());
     }
@@ -361,16 +364,16 @@ fn forget(name: &str) {
 static ACTING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 /// Time limit for an interrupted command to undo its changes.
 const UNDO: Duration = Duration::from_secs(15);
-/// Time between two checks whether an interrupted command has ended. Polling is needed, because
-/// only the thread that started the command can wait for it.
+/// How often to check whether an interrupted command has ended. Polling is needed, because only the
+/// thread that started the command can wait for it.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Marks a command as changing a lab until this is dropped. After a signal, the command is
-/// interrupted first. Its lab is removed when the command has undone its changes.
+/// A guard that registers a child command while the command changes a lab. After a signal, the
+/// command is interrupted first. Its lab is removed when the command has undone its changes.
 pub(crate) struct Acting(u32);
 
 impl Acting {
-    /// Marks the command with this process id. It must have its own process group.
+    /// Marks the command with this process id. The command must have its own process group.
     pub(crate) fn new(pid: u32) -> Acting {
         ACTING.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
         Acting(pid)
@@ -383,12 +386,12 @@ impl Drop for Acting {
     }
 }
 
-/// Number of labs that are being created. After a signal, their creation is undone, and the
-/// clean-up waits for that.
+/// Number of labs that are being created. After a signal, the clean-up waits until these unfinished
+/// labs have been removed.
 static MAKING: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether a signal is ending this process. Other threads must then not end it before the clean-up
-/// has finished.
+/// Whether a signal is ending this process. Other threads must then not exit the process before the
+/// clean-up has finished.
 static ENDING: LazyLock<(watch::Sender<u8>, Stop)> = LazyLock::new(Stop::new);
 
 /// Blocks for ever if a signal is ending this process. The clean-up then ends the process.
@@ -411,7 +414,7 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // After this time, the labs are removed anyway, with everything that the command left.
+    // After the timeout, the labs are removed anyway, with everything that the command left.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 

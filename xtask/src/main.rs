@@ -9,14 +9,14 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-/// Like `std::println!`, but does not panic if the output is closed, as by `| head`. A command must
-/// not stop halfway because of that.
+/// Like `std::println!`, but does not panic if the output is closed, for example by `| head`. A
+/// panic would stop the command halfway.
 macro_rules! println {
     () => { crate::ui::say(&mut std::io::stdout(), format_args!("")) };
     ($($text:tt)*) => { crate::ui::say(&mut std::io::stdout(), format_args!($($text)*)) };
 }
 
-/// Like `std::eprintln!`, but does not panic either.
+/// Like `std::eprintln!`, but does not panic if the output is closed.
 macro_rules! eprintln {
     () => { crate::ui::say(&mut std::io::stderr(), format_args!("")) };
     ($($text:tt)*) => { crate::ui::say(&mut std::io::stderr(), format_args!($($text)*)) };
@@ -62,13 +62,13 @@ enum Verb {
     Doctor(doctor::Args),
     /// Run the examples end to end
     Examples(examples::Args),
-    /// Verify, record and build the book
+    /// Build the book, and check or record the output of its commands
     Book(book::Args),
-    /// Check texts, documents, modules and licences
+    /// Check code style, links in documents, module dependencies and licences
     Tidy(tidy::Args),
     /// Run the tests
     Test(test::Args),
-    /// Make a Debian package and a tarball
+    /// Build a Debian package and a tarball
     Package(package::Args),
     /// Inject faults into clusters while clients write, and check the results
     Chaos(chaos::Args),

@@ -22,18 +22,19 @@ impl Exit {
     pub(crate) const MISSING: u8 = 3;
     /// The cluster or node does not exist.
     pub(crate) const ABSENT: u8 = 4;
-    /// A name, subnet, port or lock is used by something that is not ours.
+    /// A name, subnet, port or lock is used by another cluster or program.
     pub(crate) const CONFLICT: u8 = 5;
     /// The time limit expired.
     pub(crate) const TIMED_OUT: u8 = 6;
     /// The machine does not support the fault, or the fault had no effect.
     pub(crate) const NO_EFFECT: u8 = 7;
-    /// The operation failed for some of several objects.
+    /// The operation failed for some objects, but not for all.
     pub(crate) const PARTIAL: u8 = 8;
     /// Stopped by the user.
     pub(crate) const INTERRUPTED: u8 = 130;
 
-    /// An error with its exit code and its text: what failed, why, and one next step.
+    /// Creates an error with an exit code. The message should say what failed, why, and what to do
+    /// next.
     pub(crate) fn error(code: u8, message: impl Into<String>) -> anyhow::Error {
         anyhow::Error::new(Exit { code, message: message.into() })
     }
@@ -57,8 +58,9 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// Cargo without the variables that a parent cargo sets for this package. The build script of the
-/// `ring` crate reads them, so they would make cargo rebuild `ring` and all packages that use it.
+/// Returns a `cargo` command without the environment variables that a parent cargo sets for this
+/// package. The build script of the `ring` crate reads them, so they would make cargo rebuild
+/// `ring` and all packages that use it.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     for (name, _) in std::env::vars_os() {

@@ -1,15 +1,15 @@
 //! The names and paths of quorate that clusters and books need: its program, the paths in a node,
-//! and the names of images. To run nodes and books of another project, begin here.
+//! and the names of images. To adapt the toolkit to another project, change these constants first.
 
-/// The agent's program.
+/// The file name of the agent's binary.
 pub(crate) const AGENT: &str = "quorate";
 /// Where the agent is in a node.
 pub(crate) const AGENT_PATH: &str = "/usr/bin/quorate";
-/// Prints the state of a node's agent as JSON.
+/// The command that prints the state of a node's agent as JSON.
 pub(crate) const STATUS: &str = "quorate status --json";
-/// The path of a node's agent, for a shell in the node.
+/// A shell expression that expands to the path of the agent in a node.
 pub(crate) const FIND_AGENT: &str = "\"$(command -v quorate)\"";
-/// Prints the version of a node's agent.
+/// The command that prints the version of a node's agent.
 pub(crate) const VERSION: &str = "quorate --version";
 
 /// Where a node has its configuration.
@@ -30,12 +30,12 @@ pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The image of helpers that change a node's network.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
-/// The programs of nodes that are plain processes, named like an image.
+/// The image name under which the local engine stores the programs of its nodes.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
-/// How the header of a chapter begins.
+/// The text that starts the header of a chapter.
 pub(crate) const CHAPTER_HEADER: &str = "<!-- quorate:";
-/// The redaction rules of a book that has none of its own.
+/// The default redaction rules, used if a book defines none.
 pub(crate) const REDACTIONS: &str = include_str!("../../book/redactions.toml");
 
 /// Makes a path in a node relative to the node's root directory.

@@ -17,12 +17,12 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `most`.
+    /// A random number below `most`.
     pub(crate) fn below(&mut self, most: u64) -> u64 {
         self.next() % most.max(1)
     }
 
-    /// An index of a list with this length.
+    /// A random index into a list of this length.
     pub(crate) fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or_default()
     }
@@ -33,7 +33,7 @@ impl Dice {
         from.get(index)
     }
 
-    /// Picks a random subset with at least one element, but not all elements. Keeps their order.
+    /// Picks a random subset with at least one element, but not all elements. The result is sorted.
     pub(crate) fn some(&mut self, from: &[u8]) -> Vec<u8> {
         let count = 1 + self.below(from.len().saturating_sub(1) as u64);
         let mut left = from.to_vec();

@@ -1,8 +1,8 @@
 //! `cargo xtask test` builds and runs all kinds of tests, and counts the results.
 //!
-//! Without a container engine, tests that need one are skipped with a note. On CI, that is a
-//! failure. Up to three failed tests run a second time, alone. The table names the tests that
-//! passed only on the second attempt.
+//! Without a container engine, tests that need one are skipped with a note. On CI, a missing engine
+//! is a failure. Up to three failed tests run a second time, one at a time. The table names the
+//! tests that passed only on the second attempt.
 
 mod kinds;
 mod outcome;
@@ -26,26 +26,26 @@ use crate::ui::Ui;
 /// The arguments of `cargo xtask test`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cargo test --lib                      unit tests of the agent: a minute
+  cargo test --lib                      the agent's unit tests (one minute)
   cargo xtask test --filter cli         one kind of tests
-  cargo test --test life joining        some tests of one program under tests/
+  cargo test --test life joining        matching tests in tests/life
   cargo xtask book verify --chapter meta
                                         one chapter of the book
-  cargo xtask test                      all of them
+  cargo xtask test                      all tests
 
 A full run tests the optimised agent that users install. With --filter, the tests use the debug
 build of the agent, which compiles much faster.")]
 pub(crate) struct Args {
-    /// Also run slow tests, which take some minutes more
+    /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Only the kinds of tests whose name contains this (unit, toolkit, cli, etcd, containers,
-    /// examples, book)
+    /// Run only the kinds of tests whose name contains TEXT, such as unit, toolkit, cli, etcd,
+    /// containers, examples or book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }
 
-/// Runs the tests and prints the table; exit code 1 when any failed.
+/// Runs the tests and prints a table of the results. The exit code is 1 if any test failed.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let kinds = kinds::all(&programs::list()?, args.long);
     let wanted = |kind: &&Kind| args.filter.as_ref().is_none_or(|text| kind.name.contains(text));
@@ -73,8 +73,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // Use a separate temporary directory. Agents of other tests wake up when a file changes in the
-    // same directory as theirs, and some tests count these wake-ups.
+    // Use a separate temporary directory. Agents of other tests wake up when a file changes in a
+    // directory that they watch, and some tests count these wake-ups.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -166,7 +166,7 @@ struct TestEnvironment {
     etcd: Option<PathBuf>,
     /// The agent to test; `None` for the one that cargo builds with the tests.
     agent: Option<PathBuf>,
-    /// The directory for temporary files, if it is not the usual one.
+    /// The directory for temporary files, or `None` for the system's default.
     temporary: Option<PathBuf>,
 }
 
@@ -311,7 +311,8 @@ fn watch(
     Ok(ended)
 }
 
-/// Runs a command at a lower priority, so that it does not disturb tests that measure times.
+/// Wraps a command in `nice` to give it a lower priority, so that it does not disturb tests that
+/// measure times.
 fn with_low_priority(command: Command) -> Command {
     let mut nice = Command::new("nice");
     nice.arg(command.get_program()).args(command.get_args());
@@ -403,7 +404,8 @@ struct Tally {
 
 /// The variable that sets how many tests of a program run at once.
 const THREADS: &str = "RUST_TEST_THREADS";
-/// The minimum number of tests that run at once if they mostly wait.
+/// The minimum number of tests to run in parallel, for kinds of tests that spend most of their time
+/// waiting.
 const MIN_WAITING: usize = 4;
 
 /// With more failures than this, there is no second attempt.

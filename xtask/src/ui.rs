@@ -33,20 +33,21 @@ pub(crate) struct Phase {
 }
 
 impl Ui {
-    /// `silent` prints nothing, for callers that want JSON or use the library. `plain` draws no
-    /// bars.
+    /// With `silent`, nothing is printed, which suits JSON output and internal callers. With
+    /// `plain`, no progress bars are drawn.
     pub(crate) fn new(silent: bool, plain: bool) -> Ui {
         Ui { silent, bars: !silent && !plain && std::io::stdout().is_terminal() }
     }
 
-    /// Prints a finished line: its subject and a text.
+    /// Prints a line with the label `about` in its first column, followed by `text`.
     pub(crate) fn line(&self, about: &str, text: &str) {
         if !self.silent {
             println!("{about:<10}{text}");
         }
     }
 
-    /// Starts a phase with `total` parts, or 0 if it has none.
+    /// Starts a phase with a progress bar of `total` parts. If `total` is 0, a spinner is shown
+    /// instead.
     pub(crate) fn phase(&self, about: &str, total: u64) -> Phase {
         if !self.bars {
             return Phase { bar: None };
@@ -89,8 +90,8 @@ impl Drop for Phase {
     }
 }
 
-/// A table with aligned columns. Each is as wide as its longest cell. Two spaces separate them, and
-/// lines have no trailing spaces.
+/// A table with aligned columns. Each column is as wide as its longest cell. Two spaces separate
+/// the columns, and lines have no trailing spaces.
 pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

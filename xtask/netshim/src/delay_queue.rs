@@ -21,7 +21,7 @@ impl DelayQueue {
         DelayQueue { delay, jitter, random_state, held: BinaryHeap::new() }
     }
 
-    /// Adds a packet that arrived at this time.
+    /// Adds a packet that arrived at the time `came`.
     pub(crate) fn hold(&mut self, packet: u32, came: Instant) {
         let least = self.delay.saturating_sub(self.jitter);
         let spread = (self.delay + self.jitter).saturating_sub(least);
@@ -40,7 +40,7 @@ impl DelayQueue {
         self.held.pop().map(|Reverse((_, packet))| packet)
     }
 
-    /// Removes and returns all packets in their order.
+    /// Removes and returns all packets in the order in which they are due.
     pub(crate) fn release_all(&mut self) -> Vec<u32> {
         std::iter::from_fn(|| self.held.pop().map(|Reverse((_, packet))| packet)).collect()
     }
@@ -92,7 +92,7 @@ mod tests {
         let mean = delays.iter().sum::<f64>() / 1000.0;
         assert!((mean - 50.0).abs() < 1.0, "{mean}");
         assert!(delays.iter().any(|delay| *delay < 42.0) && delays.iter().any(|d| *d > 58.0));
-        // With more jitter than delay, no packet may leave before it arrived.
+        // Even if the jitter exceeds the delay, no packet may leave before it arrived.
         DelayQueue::new(MS, 10 * MS, 1).hold(1, start);
     }
 }

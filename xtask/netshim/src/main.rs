@@ -1,8 +1,9 @@
 //! `netshim TABLE CHAIN MS JITTER SECONDS` delays all packets in a chain of the packet filter by
-//! `MS` milliseconds, plus or minus `JITTER`. It ends after `SECONDS`, or never if that is 0.
-//! `cargo xtask cluster delay` runs it in the network of a node if the kernel has no `netem`.
+//! `MS` milliseconds, plus or minus `JITTER`. It ends after `SECONDS`, or never if `SECONDS` is 0.
+//! `cargo xtask cluster delay` runs it in the network namespace of a node if the kernel has no
+//! `netem`.
 //!
-//! The packets stay in a kernel queue of limited size, and this program handles only their numbers.
+//! The packets stay in a kernel queue of limited size, and this program handles only their IDs.
 //! When the program ends for any reason, packets pass without delay. The program prints `ready`
 //! once it is active.
 
@@ -90,7 +91,7 @@ fn failed(what: &str) -> impl Fn(Errno) -> String {
     move |failure| format!("{what}: {}", std::io::Error::from(failure))
 }
 
-/// Delays packets until the time is over, or until the network device disappears with its node.
+/// Delays packets until `end`, or until the node stops and its network device disappears.
 fn serve(
     queue: &OwnedFd,
     devices: &OwnedFd,
@@ -153,7 +154,8 @@ fn receive(socket: &OwnedFd) -> Result<Vec<KernelMessage>, Errno> {
     let mut bytes = [0; 8192];
     match net::recv(socket, &mut bytes[..], RecvFlags::empty()) {
         Ok((length, _)) => Ok(netlink::read(&bytes[..length])),
-        // The buffer was full. The missing packets have passed without delay.
+        // `NOBUFS` means that the receive buffer overflowed. The kernel has let the packets that
+        // did not fit pass without delay.
         Err(Errno::AGAIN | Errno::INTR | Errno::NOBUFS) => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }

@@ -1,9 +1,9 @@
 //! Encodes and decodes the few netfilter messages that this program needs.
 //!
 //! Numbers and layouts come from the kernel headers `nfnetlink_queue.h`, `nf_tables.h`,
-//! `nf_tables_compat.h` and `xt_NFQUEUE.h`. They are stable.
+//! `nf_tables_compat.h` and `xt_NFQUEUE.h`. The kernel keeps this interface stable.
 
-/// The number of the queue. Each network has its own queues.
+/// The number of the queue. Each network namespace has its own queues.
 const QUEUE: u16 = 50;
 /// The maximum length of the queue. `cluster delay` uses the same limit with `netem`.
 const MAX_QUEUE_LENGTH: u32 = 10_000;
@@ -62,8 +62,9 @@ fn nested_attribute(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
     attribute(kind | NESTED, &parts.concat())
 }
 
-/// Binds the queue to this socket. The kernel sends only the numbers of the packets. If the queue
-/// is full, packets pass without delay instead of being lost.
+/// Encodes the request that binds the queue to the sending socket. The kernel then sends only
+/// packet IDs, not the contents. If the queue is full, packets pass without delay instead of being
+/// lost.
 pub(crate) fn bind() -> Vec<u8> {
     // NFQA_CFG_F_FAIL_OPEN, and NFQA_CFG_F_GSO: large packets stay in one piece.
     let flags = 5_u32.to_be_bytes();
@@ -81,9 +82,9 @@ pub(crate) fn bind() -> Vec<u8> {
     message(PACKET | 2, ANSWER, 0, QUEUE, &parts)
 }
 
-/// Adds a rule that sends all packets of a chain to the queue, and lets them pass if no program
-/// reads it. It uses the older `NFQUEUE` target, which more kernels have than the native
-/// expression.
+/// Encodes a rule that sends all packets of a chain to the queue. If no program reads the queue,
+/// the packets pass. The rule uses the older `NFQUEUE` target, because more kernels support it than
+/// the `queue` expression of nftables.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
     // The queue number, a count of 1 and NFQ_FLAG_BYPASS, padded to a multiple of eight bytes.
     let about = [QUEUE, 1, 1, 0].map(u16::to_ne_bytes).concat();
@@ -101,7 +102,7 @@ pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
     .concat()
 }
 
-/// Releases a packet.
+/// Encodes the request that releases a packet.
 pub(crate) fn accept(packet: u32) -> Vec<u8> {
     let verdict = [1_u32.to_be_bytes(), packet.to_be_bytes()].concat();
     message(PACKET | 1, 0, 0, QUEUE, &[attribute(2, &verdict)])
@@ -118,7 +119,7 @@ pub(crate) enum KernelMessage {
     DeviceGone,
 }
 
-/// Decodes all messages in the buffer and skips those of other types.
+/// Decodes all messages in the buffer and skips the types that [`KernelMessage`] does not cover.
 pub(crate) fn read(mut bytes: &[u8]) -> Vec<KernelMessage> {
     let mut messages = Vec::new();
     while let Some(length) = number(bytes, 0).filter(|length| *length >= HEADER_BYTES.0) {
@@ -138,7 +139,7 @@ pub(crate) fn read(mut bytes: &[u8]) -> Vec<KernelMessage> {
     messages
 }
 
-/// Finds the attribute `NFQA_PACKET_HDR`, which starts with the number of the packet.
+/// Finds the attribute `NFQA_PACKET_HDR`, which starts with the ID of the packet.
 fn packet(mut parts: &[u8]) -> Option<KernelMessage> {
     loop {
         let head = parts.get(..4)?;

@@ -42,10 +42,10 @@ pub(crate) struct Global {
     /// Print only results and errors
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
-    /// No colours, as with NO_COLOR
+    /// Print without colours (same as setting NO_COLOR)
     #[arg(long, global = true)]
     pub(crate) no_color: bool,
-    /// The program that runs the nodes
+    /// Whether the nodes run in containers or as plain processes
     #[arg(long, global = true, value_enum, default_value_t = Choice::Auto)]
     #[arg(env = "QUORATE_ENGINE", hide_env_values = true)]
     pub(crate) engine: Choice,
@@ -60,13 +60,14 @@ impl Global {
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Start a cluster, or add its missing parts, and wait until it is ready
+    /// Start a cluster or its missing nodes, and wait until the cluster is ready
     Up(Up),
-    /// Show the state of each node; exit 0 healthy, 1 degraded, 4 no cluster
+    /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
+    /// cluster
     Status(Status),
     /// Show the logs of the nodes, sorted by time
     Logs(Logs),
-    /// Run a command in a node; a single argument is run by a shell
+    /// Run a command in a node; a command given as one argument is passed to `sh -c`
     Exec(Exec),
     /// Open a shell in a node
     Shell {
@@ -77,11 +78,11 @@ pub(crate) enum Verb {
         #[arg(last = true)]
         command: Vec<String>,
     },
-    /// Copy files: SRC H:DST, or H:SRC DST; all:DST for every node
+    /// Copy files between this machine and nodes
     Cp {
-        /// The source: a path here, or H:PATH in a node
+        /// The source: a path on this machine, or H:PATH for a path in node H
         source: String,
-        /// The target: a path here, H:PATH in a node, or all:PATH in every node
+        /// The target: a path on this machine, H:PATH for node H, or all:PATH for every node
         target: String,
     },
     /// Copy a directory to a node, and deploy it from there to all nodes
@@ -92,9 +93,9 @@ pub(crate) enum Verb {
     Stop(Nodes),
     /// Start killed or stopped nodes
     Start(Nodes),
-    /// Stop and start nodes
+    /// Stop nodes and start them again
     Restart(Nodes),
-    /// Freeze nodes
+    /// Freeze nodes until you run `unpause`
     Pause(Nodes),
     /// Resume paused nodes
     Unpause(Nodes),
@@ -105,12 +106,12 @@ pub(crate) enum Verb {
     Cut(CutVerb),
     /// List the faults that were injected
     Faults,
-    /// Save the data of a cluster to a file, or start a cluster from it
+    /// Save the data of a cluster to a file, or start a cluster from such a file
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Remove a cluster; data of `up --persist` is kept
+    /// Remove a cluster; its data is kept only if it was started with `up --persist`
     Down {
-        /// Remove all clusters of this tool
+        /// Remove all clusters that `cargo xtask` has created
         #[arg(long)]
         all: bool,
         /// Also remove the data that `up --persist` kept
@@ -119,9 +120,9 @@ pub(crate) enum Verb {
     },
     /// List clusters
     Ls,
-    /// Remove leftovers of killed commands, and old images
+    /// Remove old images, and the clusters that killed commands left behind
     Gc {
-        /// Minimum age for removing leftovers that a command on another machine created
+        /// Remove leftovers of commands from another machine only if they are at least this old
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -130,9 +131,9 @@ pub(crate) enum Verb {
     },
     /// Print the JSON Schema of a command's --json output
     Schema {
-        /// The command; all commands if it is left out
+        /// The command whose schema to print [default: all commands]
         verb: Option<String>,
-        /// Check JSON from standard input against the schema instead
+        /// Do not print the schema; check the JSON on standard input against it
         #[arg(long, requires = "verb")]
         check: bool,
     },
@@ -141,7 +142,7 @@ pub(crate) enum Verb {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
         check: bool,
-        /// Write only the Compose file of this preset, and .env
+        /// Write only .env and the Compose file of this preset
         #[arg(long, value_parser = compose::presets())]
         preset: Option<String>,
     },
@@ -150,30 +151,29 @@ pub(crate) enum Verb {
 /// The settings of a new cluster.
 #[derive(clap::Args)]
 pub(crate) struct Shape {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
     pub(crate) nodes: u8,
-    /// Number of voters; by default 3, or all nodes if there are fewer
+    /// Number of voters [default: 3, or all nodes if there are fewer]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
     pub(crate) voters: Option<u8>,
-    /// No access to other networks, and no published ports
+    /// Cut the cluster off from other networks, and publish no ports
     #[arg(long)]
     pub(crate) internal: bool,
     /// Run the agents without TLS
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Memory limit of each node: bytes, or with k, m, g
+    /// Memory limit of each node, in bytes or with the suffix k, m or g
     #[arg(long, value_name = "SIZE", default_value = "256m", value_parser = limits::memory)]
     pub(crate) memory: i64,
-    /// Processors of each node
+    /// Number of processors that each node may use, such as 0.5 or 2
     #[arg(long, value_name = "N", default_value = "1", value_parser = limits::cpus)]
     pub(crate) cpus: i64,
-    /// Private subnet of the nodes, with 256 addresses; by default the first free one in 10.91
+    /// Private /24 subnet for the nodes [default: a free subnet in 10.91.0.0/16]
     #[arg(long, value_name = "CIDR", value_parser = addresses::parse_subnet)]
     pub(crate) subnet: Option<[u8; 3]>,
-    /// Base for published client ports: node n gets this port plus n; by default the first free
-    /// block
+    /// Publish the client port of node n on PORT + n [default: a free port range]
     #[arg(long, value_name = "PORT", value_parser = addresses::parse_ports)]
     #[arg(conflicts_with = "internal")]
     pub(crate) publish_base: Option<u16>,
@@ -187,7 +187,7 @@ impl Shape {
         self.of_image(cluster, (&image.tag, &image.key))
     }
 
-    /// Builds the wanted cluster from these settings and an image's tag and key.
+    /// Describes the requested cluster, based on these settings and an image's tag and key.
     fn of_image(&self, cluster: &str, (tag, key): (&str, &str)) -> Wanted {
         Wanted {
             cluster: cluster.to_owned(),
@@ -214,13 +214,13 @@ Examples:
 pub(crate) struct Up {
     #[command(flatten)]
     pub(crate) shape: Shape,
-    /// Print the steps, and do nothing
+    /// Print the steps without running them
     #[arg(long)]
     pub(crate) plan: bool,
-    /// Replace a cluster that has other settings; its data is lost
+    /// If the cluster exists with other settings, delete it and its data, and create it again
     #[arg(long)]
     pub(crate) recreate: bool,
-    /// How long the cluster may take to get ready
+    /// How long to wait for the cluster to become ready
     #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
     pub(crate) wait: Duration,
     /// Do not wait until the cluster is ready
@@ -229,17 +229,16 @@ pub(crate) struct Up {
     /// Keep all nodes if the command fails
     #[arg(long)]
     pub(crate) keep_on_failure: bool,
-    /// Keep the data of the nodes in volumes, also after `down`
+    /// Keep the data of the nodes in volumes that survive `down`
     #[arg(long)]
     pub(crate) persist: bool,
     /// Do not start agents in the nodes
     #[arg(long, conflicts_with_all = ["voters", "insecure"])]
     pub(crate) no_agents: bool,
-    /// Set up the nodes and initial files of this example from `examples/`, so that you can follow
-    /// its steps
+    /// Set up the nodes and initial files of examples/NAME, so that you can follow its README
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
     pub(crate) example: Option<String>,
-    /// Start agents with `empty` instead of a graph file, then deploy this directory to them
+    /// Start agents without a graph file, then deploy this directory to them
     #[arg(long, value_name = "DIR")]
     #[arg(conflicts_with_all = ["no_agents", "insecure", "example", "no_wait"])]
     pub(crate) deploy: Option<PathBuf>,
@@ -265,7 +264,7 @@ impl Up {
         Ok(())
     }
 
-    /// Builds the wanted cluster from the arguments of `up` and an image's tag and key.
+    /// Describes the requested cluster using the arguments of `up` and an image's tag and key.
     pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
         let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
         let example = self.described.as_ref().map(|example| example.agent);
@@ -281,7 +280,7 @@ impl Up {
 
 #[derive(clap::Args)]
 pub(crate) struct Status {
-    /// Update the output until q or Ctrl-C
+    /// Keep updating the output until you press q or Ctrl-C
     #[arg(long)]
     pub(crate) watch: bool,
     /// Only show whether the nodes run, without their agents' status
@@ -294,16 +293,16 @@ pub(crate) struct Logs {
     /// Print new lines as they appear
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Only logs of these nodes; separate several with commas
+    /// Show only the logs of these nodes; separate several with commas
     #[arg(value_name = "H")]
     pub(crate) nodes: Vec<String>,
-    /// Only logs of this node; may be repeated
+    /// Show only the logs of this node; may be repeated
     #[arg(long, value_name = "H")]
     pub(crate) node: Vec<String>,
-    /// Only lines that are not older than this
+    /// Show only lines of at most this age, such as 30s or 2m
     #[arg(long, value_parser = humantime::parse_duration)]
     pub(crate) since: Option<Duration>,
-    /// Only lines that match this regular expression
+    /// Show only lines that match this regular expression
     #[arg(long, value_name = "RE")]
     pub(crate) grep: Option<regex::Regex>,
     /// Print the time before each line, in UTC
@@ -313,8 +312,7 @@ pub(crate) struct Logs {
 
 #[derive(clap::Args)]
 #[command(
-    after_help = "Exit code: the command's own, or 6 after a timeout. With several nodes: 1 \
-    if the command failed on all nodes, 8 if it failed on some."
+    after_help = "Exits with the exit code of the command, or with 6 after a timeout. With several nodes, exits with 1 if the command failed on all nodes, and with 8 if it failed on some."
 )]
 pub(crate) struct Exec {
     /// The node; separate several with commas
@@ -336,16 +334,16 @@ pub(crate) struct Exec {
 Examples:
   cargo xtask cluster deploy examples/deploy/site
   cargo xtask cluster deploy examples/deploy/site --on h1 --message 'new motd'
-  cargo xtask cluster exec h1 -- quorate deploy status   which node runs what
+  cargo xtask cluster exec h1 -- quorate deploy status   each node's deploy
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
 Start the nodes with `cargo xtask cluster up --deploy DIR`, or they will ignore deploys.
 Exits with the exit code of `quorate deploy`.")]
 pub(crate) struct Deploy {
-    /// The directory, or a single graph file
+    /// The directory or single graph file to deploy
     #[arg(value_name = "DIR")]
     pub(crate) directory: PathBuf,
-    /// Flags of `quorate deploy`
+    /// Flags to pass to `quorate deploy`
     #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) flags: Vec<String>,
 }
@@ -363,13 +361,13 @@ pub(crate) struct Nodes {
 /// Commands that create and remove network faults.
 #[derive(Subcommand)]
 pub(crate) enum CutVerb {
-    /// Cut nodes off from others, in both directions
+    /// Block the traffic between two groups of nodes
     Partition(Partition),
-    /// Cut each of these nodes off from all other nodes
+    /// Cut each given node off from all other nodes
     Isolate(Isolate),
     /// Let each node reach its two neighbours only
     Ring(CutArgs),
-    /// Cut the other nodes into two halves; only this node reaches both
+    /// Split the cluster into two halves, with one node that still reaches both
     Bridge {
         /// The node that reaches both halves
         #[arg(value_name = "H")]
@@ -403,7 +401,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Only answers from these nodes
+        /// Delay only answers from these nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]
@@ -417,13 +415,13 @@ pub(crate) enum CutVerb {
         /// Limit in kbit/s
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(8..=20_000))]
         kbit: Option<u32>,
-        /// Only packets to these nodes
+        /// Limit only packets to these nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]
         lasting: Lasting,
     },
-    /// Remove the network faults of these nodes, or of all nodes
+    /// Remove the network faults of the given nodes, or of all nodes
     Heal {
         /// The nodes
         #[arg(value_name = "H")]
@@ -446,9 +444,10 @@ impl CutVerb {
 
 #[derive(Subcommand)]
 pub(crate) enum NodeVerb {
-    /// Add nodes, and wait until they are ready; they become voters if the cluster needs more
+    /// Add nodes, and wait until they are ready; they become voters if the cluster has too few
+    /// voters
     Add {
-        /// Names of the new nodes; by default the lowest free names
+        /// Names of the new nodes [default: the first unused names among h1, h2, ...]
         #[arg(value_name = "H")]
         nodes: Vec<String>,
         /// How many nodes to add
@@ -461,7 +460,7 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         manner: ResizeArgs,
     },
-    /// Let nodes leave the cluster, and remove them with their data
+    /// Make nodes leave the cluster, then delete them and their data
     Rm {
         /// The nodes
         #[arg(value_name = "H", required = true)]
@@ -481,7 +480,7 @@ pub(crate) enum SnapshotVerb {
         /// The file to write
         file: PathBuf,
     },
-    /// Start a new cluster with the saved data; it needs a new name
+    /// Start a new cluster from a saved file; choose an unused cluster name with --name
     Restore {
         /// A file that `save` wrote
         file: PathBuf,
@@ -492,10 +491,10 @@ pub(crate) enum SnapshotVerb {
 
 #[derive(clap::Args)]
 pub(crate) struct ResizeArgs {
-    /// Print the steps, and do nothing
+    /// Print the steps without running them
     #[arg(long)]
     pub(crate) plan: bool,
-    /// How long the command may take
+    /// How long to wait for the cluster to become ready
     #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
     pub(crate) wait: Duration,
     /// Do not wait until the cluster is ready
@@ -505,13 +504,13 @@ pub(crate) struct ResizeArgs {
 
 #[derive(clap::Args)]
 pub(crate) struct Partition {
-    /// Nodes on one side; separate several with commas
+    /// Nodes on one side of the partition; separate several with commas
     #[arg(value_name = "A")]
     pub(crate) one: String,
-    /// Nodes on the other side; by default all other nodes
+    /// Nodes on the other side [default: all other nodes]
     #[arg(long, value_name = "B")]
     pub(crate) from: Option<String>,
-    /// Drop only packets that the first side sends
+    /// Drop only packets from A to B
     #[arg(long)]
     pub(crate) one_way: bool,
     #[command(flatten)]
@@ -536,7 +535,7 @@ pub(crate) struct Lasting {
 
 #[derive(clap::Args)]
 pub(crate) struct CutArgs {
-    /// How the cut looks to the nodes
+    /// How to block the traffic
     #[arg(long, value_enum, default_value_t = cuts::Mode::Drop)]
     pub(crate) mode: cuts::Mode,
     /// Remove the fault after this time, such as 30s or 2m

@@ -1,5 +1,6 @@
-//! Chooses the container engine for a command: the requested one, the one that has the cluster, or
-//! the first one that answers.
+//! Chooses the engine that runs the nodes: a container engine, or plain processes. Unless
+//! `--engine` selects one, an existing cluster keeps its engine, and a new cluster uses containers
+//! if possible.
 
 use clap::ValueEnum;
 
@@ -9,7 +10,7 @@ use crate::engine::Engine;
 /// The values of `--engine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Choice {
-    /// The engine that runs the cluster, else any available engine, else plain processes
+    /// Keep the engine of an existing cluster; otherwise prefer containers to plain processes
     Auto,
     /// Docker, or Podman through its socket
     Docker,
@@ -26,7 +27,7 @@ enum Pick {
     Local,
     /// Plain processes, because no container engine answers.
     Instead,
-    /// Nothing, because no container engine answers.
+    /// The command fails, because no container engine answers.
     Nothing,
 }
 
@@ -71,7 +72,7 @@ pub(super) async fn one(choice: Choice, cluster: &str, makes: bool) -> anyhow::R
     }
 }
 
-/// Prints the limits of nodes that are plain processes.
+/// Warns about the restrictions of nodes that are plain processes.
 pub(super) fn warn() {
     eprintln!(
         "notice: the nodes are plain processes on this machine (--engine local): their graphs \
@@ -82,7 +83,7 @@ pub(super) fn warn() {
 /// All available engines, for a command on all clusters.
 ///
 /// # Errors
-/// No container engine answers, and there are no clusters or images of plain processes.
+/// No container engine answers, and the local engine has no clusters or images.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

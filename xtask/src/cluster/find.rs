@@ -1,16 +1,16 @@
-//! Finds clusters and nodes in the engine's lists.
+//! Finds clusters and nodes among the containers, networks and volumes that the engine lists.
 
 use super::plan::{Listed, names};
 use crate::engine::{Answer, Container, Engine};
 
-/// All objects that the engine lists.
+/// All containers, networks and volumes that the engine lists.
 pub(crate) async fn all(engine: &Engine) -> Answer<Listed> {
     let (containers, networks, volumes) =
         tokio::try_join!(engine.containers(), engine.networks(), engine.volumes())?;
     Ok(Listed { containers, networks, volumes })
 }
 
-/// The objects of one cluster that the engine lists.
+/// The containers, networks and volumes of one cluster.
 ///
 /// # Errors
 /// There is no such cluster.
@@ -22,7 +22,8 @@ pub(crate) async fn cluster(engine: &Engine, cluster: &str) -> anyhow::Result<Li
     }
 }
 
-/// The nodes that a user names, or all nodes. `h1,h2` counts as two.
+/// Finds the nodes in `named`, or all nodes if `named` is empty. An entry may list several nodes,
+/// as in `h1,h2`.
 ///
 /// # Errors
 /// There is no such cluster or node.

@@ -21,7 +21,7 @@ pub(crate) fn me() -> Owner {
     Owner { place: place(), pid, started: started(pid).unwrap_or_default() }
 }
 
-/// The state of an owner, as far as this process can see it.
+/// Checks whether the process that owns a cluster is still running.
 pub(crate) fn owned(owner: &Owner) -> Owned {
     if owner.place != place() {
         return Owned::Elsewhere;
@@ -44,8 +44,8 @@ fn place() -> String {
     }
 }
 
-/// When a process started, in ticks since boot. 0 if that is unknown. `None` if the process does
-/// not run.
+/// Returns the start time of a process in ticks since boot, or 0 if the time is unknown. Returns
+/// `None` if the process is not running.
 fn started(pid: u32) -> Option<u64> {
     if !std::path::Path::new("/proc/self/stat").exists() {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(pid).ok()?);
@@ -57,14 +57,14 @@ fn started(pid: u32) -> Option<u64> {
     text.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
-/// Held while a command changes a cluster. Dropping it frees the lock, and so does the end of the
-/// process.
+/// The lock that a command holds while it changes a cluster. It is released when it is dropped or
+/// when the process ends.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,
 }
 
-/// Takes the lock of a cluster name for this user.
+/// Locks a cluster against other processes of the same user.
 ///
 /// # Errors
 /// Another process of this user holds the lock. The error names that process and says how long it
@@ -137,8 +137,8 @@ mod tests {
     async fn address_choice_waits_for_the_previous_one() {
         let first = turn().await.unwrap();
         let second = tokio::spawn(turn());
-        // Other tests may take the lock in between. While the first process holds it, nobody else
-        // can.
+        // `second` must wait while `first` holds the lock. Afterwards, other tests may get the lock
+        // before `second` does.
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert!(!second.is_finished());
         drop(first);

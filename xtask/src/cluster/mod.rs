@@ -1,8 +1,8 @@
 //! `cargo xtask cluster`: starts nodes in containers on this machine.
 //!
-//! `plan` compares the wanted cluster with the engine's lists, and the other modules carry out the
-//! steps. The labels on containers, networks and volumes are the only record. Objects without our
-//! label are never changed.
+//! `plan` compares the requested cluster with the objects that exist, and plans the missing steps.
+//! The other modules run those steps. The labels on containers, networks and volumes are the only
+//! place where a cluster is recorded. Objects without our label are never changed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -221,7 +221,8 @@ async fn cut_off(
     }
 }
 
-/// Prints the JSON of a command that has printed its text already.
+/// Prints the result of a command as JSON if `--json` is set. The command prints its text output
+/// itself.
 fn print_json(
     global: &Global,
     what: &str,

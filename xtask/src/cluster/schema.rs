@@ -16,7 +16,8 @@ const VERBS: [&str; 9] =
 /// JSON from standard input, one value per line, and checks it.
 ///
 /// # Errors
-/// The command does not exist, or the JSON does not match. The error names the place.
+/// The command does not exist, or the JSON does not match. The error names the path of the
+/// mismatch.
 pub(super) fn schema(verb: Option<&str>, check: bool) -> anyhow::Result<ExitCode> {
     let Some(verb) = verb else {
         let all: serde_json::Map<String, Value> =
@@ -133,7 +134,7 @@ fn fault() -> Value {
     })
 }
 
-/// The schema of a complete answer: an object with a version.
+/// The schema of a command's whole output: an object with these properties and a schema version.
 fn whole(properties: &[(&str, Value)]) -> Value {
     let mut all = vec![("schema", json!({"const": 1}))];
     all.extend(properties.iter().cloned());
@@ -142,7 +143,8 @@ fn whole(properties: &[(&str, Value)]) -> Value {
     schema
 }
 
-/// The schema of a complete answer that is a list for one cluster or for all.
+/// The schema of a command's whole output if that output is a list. Except in the list of clusters,
+/// the output also names the cluster.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {
@@ -182,7 +184,7 @@ fn nullable(kind: &str) -> Value {
     json!({"type": [kind, "null"]})
 }
 
-/// The first difference between a value and its schema, with its place. `None` if the value
+/// The first difference between a value and its schema, with its JSON path. `None` if the value
 /// matches.
 pub(super) fn differs(schema: &Value, value: &Value, place: &str) -> Option<String> {
     let wrong = |what: String| Some(format!("{place}: {what}"));

@@ -1,5 +1,5 @@
 //! Finds the container engine as the docker command does: with `DOCKER_HOST`, or in docker's
-//! current context, which rootless Docker, colima and Docker Desktop use.
+//! current context. Rootless Docker, colima and Docker Desktop each set up such a context.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ const DEFAULT: &str = "default";
 /// The socket where Docker listens by default.
 const SOCKET: &str = "unix:///var/run/docker.sock";
 
-/// The address of an engine, and its source.
+/// The address of an engine, and the docker context that it came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     /// The address, such as `unix:///var/run/docker.sock`. `None` for the default socket.
@@ -31,7 +31,7 @@ struct Given {
     folder: Option<PathBuf>,
 }
 
-/// The needed part of `config.json`.
+/// The fields of docker's `config.json` that this module reads.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Config {
@@ -39,7 +39,7 @@ struct Config {
     current_context: String,
 }
 
-/// The needed part of a context's `meta.json`.
+/// The fields of a context's `meta.json` that this module reads.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Meta {
@@ -62,7 +62,8 @@ impl Endpoint {
     /// Finds the address of the engine for the user of this process.
     ///
     /// # Errors
-    /// The current context does not exist or cannot be used. The error names it and the next step.
+    /// The current context does not exist or cannot be used. The error names the context and
+    /// suggests a fix.
     pub(crate) fn current() -> Result<Endpoint, String> {
         let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let own = || std::env::home_dir().map(|home| home.join(".docker"));
@@ -70,18 +71,19 @@ impl Endpoint {
         of(&Given { host: set("DOCKER_HOST"), context: set("DOCKER_CONTEXT"), folder })
     }
 
-    /// Its address.
+    /// The address of the engine.
     pub(crate) fn address(&self) -> &str {
         self.host.as_deref().unwrap_or(SOCKET)
     }
 
-    /// The path of its socket, if it is a socket on this machine.
+    /// The path of the engine's Unix socket. `None` for other kinds of addresses.
     pub(crate) fn socket(&self) -> Option<&Path> {
         self.address().strip_prefix("unix://").map(Path::new)
     }
 }
 
-/// Uses docker's order: first `DOCKER_HOST`, then `DOCKER_CONTEXT`, then the current context.
+/// Chooses the endpoint with the same precedence as docker: first `DOCKER_HOST`, then
+/// `DOCKER_CONTEXT`, then the current context.
 fn of(given: &Given) -> Result<Endpoint, String> {
     if given.host.is_some() {
         return Ok(Endpoint { host: given.host.clone(), context: None });
@@ -119,7 +121,8 @@ mod tests {
     fn folder() -> tempfile::TempDir {
         let folder = tempfile::tempdir().expect("a folder");
         let at = folder.path();
-        // docker derives the names of these folders from `one` and `two`.
+        // Docker names each folder after the SHA-256 digest of the context name, here `one` and
+        // `two`.
         for (key, host) in [
             ("7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed", "unix:///1"),
             ("3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3", "tcp://h:2"),

@@ -1,4 +1,4 @@
-//! Runs a command in a container, with joined output or with a terminal.
+//! Runs a command in a container, and either captures its output or gives it a terminal.
 
 use std::pin::Pin;
 
@@ -16,7 +16,7 @@ const OUTPUT_LIMIT: usize = 8 * 1024 * 1024;
 pub(crate) struct ExecRequest {
     /// Program and arguments.
     pub(crate) argv: Vec<String>,
-    /// `NAME=value`.
+    /// Environment variables, each as `NAME=value`.
     pub(crate) env: Vec<String>,
 }
 
@@ -91,8 +91,8 @@ impl Engine {
         seen.exit_code.ok_or_else(|| EngineError::other("the engine gave no exit code"))
     }
 
-    /// Runs a command in a running container. Returns its exit code and its output. The order of
-    /// the two output streams is not reliable, so join them inside the container.
+    /// Runs a command in a running container. Returns its exit code and its output. The engine may
+    /// reorder stdout and stderr, so the command should merge them with `2>&1`.
     pub(crate) async fn exec(&self, id: &str, request: ExecRequest) -> Answer<(i64, Vec<u8>)> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -18,7 +18,7 @@ pub(crate) struct FileEntry {
 }
 
 impl Engine {
-    /// Copies files into an existing folder of a container. The container need not run.
+    /// Copies files into an existing folder of a container. The container may be stopped.
     pub(crate) async fn upload(&self, id: &str, folder: &str, entries: &[FileEntry]) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -32,8 +32,8 @@ impl Engine {
             .await?)
     }
 
-    /// Downloads a file or folder of a container as a tar archive. The paths in it start with the
-    /// last part of `path`.
+    /// Downloads a file or folder of a container as a tar archive. The paths in the archive start
+    /// with the last part of `path`.
     pub(crate) async fn download(&self, id: &str, path: &str) -> Answer<Vec<u8>> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -61,7 +61,7 @@ fn archive(entries: &[FileEntry]) -> std::io::Result<Vec<u8>> {
             true => tar::EntryType::Directory,
             false => tar::EntryType::Regular,
         });
-        // Use the current time, because tools detect a changed file by its time.
+        // Use the current time, because tools detect a changed file by its modification time.
         let now =
             std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         header.set_mtime(now.as_secs());

@@ -1,5 +1,5 @@
-//! Short-lived containers in the network of a node. Only they have the capability to change its
-//! routes.
+//! Helpers are short-lived containers that share the network namespace of a node. They have the
+//! capability to change the node's routes, which the node itself lacks.
 
 use bollard::{models, query_parameters as query};
 use futures_util::StreamExt;
@@ -8,7 +8,7 @@ use super::{Answer, Backend, Engine, EngineError, Labels, Power};
 
 /// The capability to change routes.
 const RIGHT: &str = "NET_ADMIN";
-/// The capability to send any packets, for helpers that measure.
+/// The capability to send raw packets, which `ping` needs to measure a fault.
 const PROBES: &str = "NET_RAW";
 /// Memory limit of a helper, which is a shell with a few small programs.
 const MEMORY: i64 = 32 << 20;
@@ -23,9 +23,9 @@ pub(crate) struct HelperSpec {
     pub(crate) beside: Option<String>,
     /// The shell script.
     pub(crate) script: String,
-    /// Whether it sends packets to measure the network.
+    /// Whether the helper sends packets to measure the network.
     pub(crate) probes: bool,
-    /// Its labels.
+    /// The labels of the helper's container.
     pub(crate) labels: Labels,
 }
 

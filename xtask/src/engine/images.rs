@@ -23,7 +23,7 @@ impl Engine {
         }
     }
 
-    /// Loads an archive in Docker's format. If its tags exist, they then refer to the new image.
+    /// Loads an archive in Docker's format. Tags that already exist move to the new image.
     pub(crate) async fn load_image(&self, archive: Vec<u8>) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -38,8 +38,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Tags an image, even if it already has this tag. The engine then records the time, which it
-    /// does not do when it loads an image.
+    /// Tags an image, even if it already has this tag. Tagging makes the engine record the current
+    /// time for the image, whereas loading does not.
     pub(crate) async fn tag_image(&self, image: &str, repository: &str, tag: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

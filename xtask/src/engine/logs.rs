@@ -13,13 +13,13 @@ pub(crate) struct LogLine {
     /// When the engine read the line, in RFC 3339 and UTC with nanoseconds. These strings sort
     /// chronologically.
     pub(crate) stamp: String,
-    /// The line without its end.
+    /// The text without the newline.
     pub(crate) text: String,
 }
 
 impl Engine {
-    /// The log lines of both output streams. With `follow`, it continues until the container ends.
-    /// `since` is Unix time in seconds, or 0 for all lines.
+    /// The log lines of both output streams. With `follow`, the stream continues until the
+    /// container ends. `since` is Unix time in seconds, or 0 for all lines.
     pub(crate) fn logs(
         &self,
         id: &str,

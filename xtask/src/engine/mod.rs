@@ -1,5 +1,5 @@
-//! The API of a container engine, with plain values. `local` implements the same API with nodes
-//! that are plain processes.
+//! Wraps the API of a container engine (Docker or Podman) in simple types. `local` implements the
+//! same API with nodes that are plain processes.
 //!
 //! Only this module uses bollard. Errors are distinguished by status code, never by text. Requests
 //! use no field newer than API 1.41. bollard 0.21 sends no API version, so each engine interprets
@@ -51,27 +51,27 @@ enum Backend {
     Local(Local),
 }
 
-/// The engine's description of itself.
+/// The engine's version and platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct About {
-    /// Its version, like `20.10.24`.
+    /// The engine's version, like `20.10.24`.
     pub(crate) version: String,
-    /// Its API version, like `1.41`.
+    /// The engine's API version, like `1.41`.
     pub(crate) api: String,
-    /// Architecture of its containers, with Go's names: `amd64`, `arm64`.
+    /// Architecture of the containers, with Go's names: `amd64`, `arm64`.
     pub(crate) arch: String,
-    /// Kernel that its containers run on.
+    /// Kernel that the containers run on.
     pub(crate) kernel: String,
 }
 
 /// Limits and features of the engine's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Machine {
-    /// Processors.
+    /// Number of processors.
     pub(crate) cpus: i64,
     /// Memory in bytes.
     pub(crate) memory: i64,
-    /// `1` or `2`.
+    /// The cgroup version: `1` or `2`.
     pub(crate) cgroup: String,
     /// Storage driver.
     pub(crate) storage: String,
@@ -86,11 +86,11 @@ pub(crate) struct Machine {
 pub(crate) enum Trouble {
     /// 404: the object does not exist.
     Missing,
-    /// 409: the name is taken, or the object's state forbids it.
+    /// 409: the name is taken, or the object's state forbids the operation.
     Conflict,
     /// 403: not allowed, for example because a subnet overlaps with another.
     Refused,
-    /// 304: the object is already in this state.
+    /// 304: the object is already in the requested state.
     Already,
     /// Anything else.
     Other,
@@ -144,11 +144,11 @@ pub(crate) type Answer<T> = Result<T, EngineError>;
 pub(crate) enum State {
     /// Created but never started.
     Created,
-    /// Its process runs.
+    /// The main process is running.
     Running,
-    /// Its processes are frozen.
+    /// All processes are frozen.
     Paused,
-    /// Its process has ended.
+    /// The main process has ended.
     Exited,
     /// Between two states, or broken.
     Other,
@@ -157,50 +157,51 @@ pub(crate) enum State {
 /// A container that the engine lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Container {
-    /// The engine's id.
+    /// The id that the engine assigned.
     pub(crate) id: String,
-    /// Its name without the slash.
+    /// The container's name, without the leading slash that Docker adds.
     pub(crate) name: String,
-    /// The image that it was created from, with its name at that time.
+    /// The name that the container's image had when the container was created.
     pub(crate) image: String,
-    /// Its labels.
+    /// The container's labels.
     pub(crate) labels: Labels,
-    /// Its state.
+    /// The container's state.
     pub(crate) state: State,
-    /// When it was created, in seconds of Unix time.
+    /// When the container was created, in seconds of Unix time.
     pub(crate) created: i64,
 }
 
 /// A network that the engine lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Network {
-    /// The engine's id. Names are not unique on 20.10.
+    /// The id that the engine assigned. The name is not enough, because Docker 20.10 allows
+    /// duplicate network names.
     pub(crate) id: String,
-    /// Its name.
+    /// The network's name.
     pub(crate) name: String,
-    /// Its labels.
+    /// The network's labels.
     pub(crate) labels: Labels,
-    /// Its subnets, like `10.91.12.0/24`.
+    /// The network's subnets, like `10.91.12.0/24`.
     pub(crate) subnets: Vec<String>,
 }
 
 /// A volume that the engine lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
-    /// Its name.
+    /// The volume's name.
     pub(crate) name: String,
-    /// Its labels.
+    /// The volume's labels.
     pub(crate) labels: Labels,
 }
 
 /// An image that the engine lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
-    /// The engine's id.
+    /// The id that the engine assigned.
     pub(crate) id: String,
-    /// Its tags.
+    /// The image's tags.
     pub(crate) tags: Vec<String>,
-    /// Its labels.
+    /// The image's labels.
     pub(crate) labels: Labels,
     /// Size in bytes.
     pub(crate) size: i64,
@@ -209,20 +210,20 @@ pub(crate) struct Image {
 /// A network to create.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct NetworkSpec {
-    /// Its name.
+    /// The network's name.
     pub(crate) name: String,
-    /// Its subnet, like `10.91.12.0/24`.
+    /// The network's subnet, like `10.91.12.0/24`.
     pub(crate) subnet: String,
     /// Whether the network has no connection to the outside.
     pub(crate) internal: bool,
-    /// Its labels.
+    /// The network's labels.
     pub(crate) labels: Labels,
 }
 
 /// A container to create.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ContainerSpec {
-    /// Its name.
+    /// The container's name.
     pub(crate) name: String,
     /// The host name inside the container, which is also its alias in the network.
     pub(crate) host: String,
@@ -242,7 +243,7 @@ pub(crate) struct ContainerSpec {
     pub(crate) memory: i64,
     /// Processor time in billionths of a processor.
     pub(crate) nano_cpus: i64,
-    /// Its labels.
+    /// The container's labels.
     pub(crate) labels: Labels,
 }
 
@@ -278,7 +279,7 @@ impl Engine {
     /// The engine that runs nodes as plain processes of this machine.
     ///
     /// # Errors
-    /// This system does not support it.
+    /// The system is not Linux.
     pub(crate) fn local() -> anyhow::Result<Engine> {
         let local = Local::new()?;
         let about = local.about();
@@ -290,7 +291,7 @@ impl Engine {
         matches!(self.backend, Backend::Local(_))
     }
 
-    /// The engine's description of itself, as received when connecting.
+    /// The engine's version and platform, as received when connecting.
     pub(crate) fn about(&self) -> &About {
         &self.about
     }
@@ -333,7 +334,8 @@ fn silent(endpoint: &Endpoint, why: &str) -> String {
     )
 }
 
-/// The innermost cause. The outer errors only say that a request failed.
+/// Returns the innermost cause of an error, because the outer errors only say that a request
+/// failed.
 fn reason(failure: &Bollard) -> String {
     if let Bollard::SocketNotFoundError(path) = failure {
         return format!("no socket at {path}");

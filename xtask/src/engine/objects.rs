@@ -18,16 +18,16 @@ const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "5m"), ("max-file", "2")];
 /// How a container ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ended {
-    /// Exit code of its process.
+    /// Exit code of the main process.
     pub(crate) code: i64,
-    /// Whether the kernel killed it because it reached its memory limit.
+    /// Whether the kernel killed the container for reaching its memory limit.
     pub(crate) out_of_memory: bool,
 }
 
 /// A change to the state of a container's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Power {
-    /// Send SIGKILL and wait for the end.
+    /// Send SIGKILL and wait until the container has exited.
     Kill,
     /// Send SIGTERM, and SIGKILL after ten seconds.
     Stop,
@@ -156,7 +156,7 @@ impl Engine {
         Ok(())
     }
 
-    /// How a container has ended. `None` if it runs.
+    /// How a container has ended. `None` if it is still running.
     pub(crate) async fn ended(&self, id: &str) -> Answer<Option<Ended>> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -206,8 +206,8 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. Disconnects entries of removed containers
-    /// first. If a container still uses the network, the error names it.
+    /// Removes a network. Succeeds if it does not exist. Stale connections of removed containers
+    /// are dropped first. If a container still uses the network, the error names that container.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -282,7 +282,7 @@ async fn removed(docker: &Docker, id: &str) {
 }
 
 /// Disconnects containers that no longer exist from a network, by force. Returns the names of the
-/// containers that exist.
+/// containers that remain connected.
 async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> {
     let seen = docker.inspect_network(network, None::<query::InspectNetworkOptions>).await;
     let ends = match seen.map_err(EngineError::from) {
@@ -295,7 +295,8 @@ async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> 
         let there = docker.inspect_container(&id, None::<query::InspectContainerOptions>).await;
         match there.map_err(EngineError::from) {
             Err(failure) if failure.trouble == Trouble::Missing => {
-                // The engine finds the entry of a removed container only by its name.
+                // Use the name, because the engine cannot find a removed container's connection by
+                // id.
                 let request =
                     models::NetworkDisconnectRequest { container: name, force: Some(true) };
                 gone(docker.disconnect_network(network, request).await)?;

@@ -1,9 +1,10 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
 //! By default, nodes run the debug build of the agent, because it shares its libraries with the
-//! toolkit and builds minutes faster. They run the optimised agent instead if it is up to date.
-//! Tests, packages and benchmarks build the optimised agent. Cargo decides whether a program is up
-//! to date, but is only run if a source has changed since the last build in this checkout.
+//! toolkit and builds minutes faster. They run the optimised agent instead if an up-to-date build
+//! of it exists. Tests, packages and benchmarks build the optimised agent. Cargo decides whether a
+//! program is up to date, but is only run if a source has changed since the last build in this
+//! checkout.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,7 +16,8 @@ use super::sources::Given;
 use super::stamp::{self, Seen};
 use crate::paths::{self, Exit};
 
-/// How the agent is built. The features are those of the whole workspace, as for the toolkit.
+/// The command that builds the debug agent. `--workspace` selects the same Cargo features as for
+/// the toolkit, so that libraries are compiled only once.
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };
@@ -37,13 +39,13 @@ const SHIM: Program = Program {
 struct Program {
     name: &'static str,
     command: &'static str,
-    /// Its path in the target folder.
+    /// The path of the built program in the target folder.
     place: &'static str,
-    /// The file that records its sources.
+    /// The file that records the state of the sources at the last build.
     memory: &'static str,
 }
 
-/// The files of a program that cargo reported as up to date.
+/// The state of a program and its sources after the last successful build.
 #[derive(Serialize, Deserialize)]
 struct Memory {
     /// The checkout that was built. It is recorded because a target folder may be copied to another
@@ -70,7 +72,8 @@ impl Memory {
     }
 }
 
-/// The agent that the user named, or the built one if no source has changed.
+/// Returns the agent that the user specified, or else a built agent that is up to date. `None` if a
+/// build is needed.
 pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     if let Some(path) = &given.agent {
         return Some(path.clone());
@@ -81,7 +84,7 @@ pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
 /// Builds the agent that users install, unless it is up to date. That takes 5 to 10 minutes.
 ///
 /// # Errors
-/// As [`build`].
+/// The same as for [`build`].
 pub(crate) async fn optimised() -> anyhow::Result<PathBuf> {
     match OPTIMISED.fresh() {
         Some(path) => Ok(path),
@@ -100,7 +103,7 @@ pub(crate) async fn build() -> anyhow::Result<PathBuf> {
 /// The path of `netshim`. Builds it unless it is up to date.
 ///
 /// # Errors
-/// As [`build`].
+/// The same as for [`build`].
 pub(crate) async fn shim() -> anyhow::Result<PathBuf> {
     match SHIM.fresh() {
         Some(path) => Ok(path),

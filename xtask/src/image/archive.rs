@@ -21,7 +21,7 @@ pub(crate) const ENVIRONMENT: [&str; 2] =
 
 /// An archive and the key of its content.
 pub(crate) struct Built {
-    /// Digest of both layers, twelve hex digits.
+    /// The digest of both layers, as twelve hex digits.
     pub(crate) key: String,
     /// The archive for the engine.
     pub(crate) bytes: Vec<u8>,

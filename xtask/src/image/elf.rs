@@ -9,11 +9,11 @@ use object::{Endianness, LittleEndian, elf};
 /// The loader and libraries that a Linux program or library needs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Needs {
-    /// Its loader. `None` for a static program or a library.
+    /// The path of the dynamic loader. `None` for a static program or a library.
     pub(crate) loader: Option<PathBuf>,
-    /// Names of the libraries that it is linked with.
+    /// Names of the libraries that the file is linked with.
     pub(crate) libraries: Vec<String>,
-    /// Folders that are searched first.
+    /// Folders that the loader searches first (`RUNPATH` or `RPATH`).
     pub(crate) folders: Vec<PathBuf>,
 }
 

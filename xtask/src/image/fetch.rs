@@ -1,7 +1,7 @@
 //! Downloads etcd and busybox from the distribution into the target folder, without root and
 //! without installing them.
 //!
-//! It uses its own copy of the package lists, because those of the machine may be missing or old.
+//! It uses its own copy of the package lists, because the machine's lists may be missing or old.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,8 +22,8 @@ const DEBIAN: &str = "/etc/apt/sources.list.d/debian.sources";
 /// Downloads the packages and unpacks them.
 ///
 /// # Errors
-/// This machine has no apt-get, or it failed. The error contains its last output and names the
-/// packages to install.
+/// This machine has no apt-get, or apt-get failed. The error contains the last line of apt-get's
+/// output and names the packages to install.
 pub(crate) async fn programs() -> anyhow::Result<()> {
     let missing = |why: String| sources::missing_program("etcd", arch(), &why);
     unpack(&fetched(), &PACKAGES, None).await.map_err(missing)
@@ -43,7 +43,7 @@ pub(crate) async fn etcd_of_release(suite: &str) -> Result<PathBuf, String> {
     Ok(etcd)
 }
 
-/// The first package source in this text, changed to another release.
+/// Returns the first entry of the apt sources `all`, with its release replaced by `suite`.
 fn lists_of(suite: &str, all: &str) -> String {
     let first = all.lines().take_while(|line| !line.trim().is_empty());
     let line = |line: &str| match line.starts_with("Suites:") {
@@ -53,8 +53,8 @@ fn lists_of(suite: &str, all: &str) -> String {
     first.map(line).collect()
 }
 
-/// Downloads packages and unpacks them into `home`. Uses the package sources in `lists`, or those
-/// of the machine.
+/// Downloads packages and unpacks them into `home`. Uses the package sources in `lists`, or the
+/// machine's sources if `lists` is `None`.
 async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(), String> {
     let cannot = |why: std::io::Error| why.to_string();
     let parent = home.parent().unwrap_or(Path::new("."));
@@ -79,7 +79,7 @@ async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(
         command.arg("-x").arg(deb.map_err(cannot)?.path()).arg(&root);
         finish(command).await?;
     }
-    // Another process may have finished first. Its result is equally good.
+    // Another process may have finished first. In that case, keep the files that it unpacked.
     if std::fs::rename(&root, home).is_err() && !home.join("usr/bin/etcd").is_file() {
         std::fs::remove_dir_all(home).or_else(gone).map_err(cannot)?;
         std::fs::rename(&root, home).map_err(cannot)?;

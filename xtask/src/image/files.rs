@@ -13,9 +13,9 @@ use crate::project;
 pub(crate) struct Contents {
     /// etcd, busybox, libraries and the minimal system.
     pub(crate) base: Entries,
-    /// The agent, and the files that only it needs.
+    /// The agent, and the files that no other program needs.
     pub(crate) agent: Entries,
-    /// All files that were read, to detect changes.
+    /// All files that were read. Later runs check them for changes.
     pub(crate) inputs: Vec<PathBuf>,
 }
 
@@ -39,7 +39,7 @@ const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
 /// Collects all files. `given` must name all programs.
 ///
 /// # Errors
-/// A program cannot be read or is not for the nodes' machine, or a library is missing.
+/// A program cannot be read or is not built for the nodes' architecture, or a library is missing.
 pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
     let mut base = Entries::new();
     for (path, text) in TEXTS {
@@ -88,7 +88,7 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
 /// Collects only these programs, the files that they need, and a `/tmp` folder.
 ///
 /// # Errors
-/// As [`collect`].
+/// The same as for [`collect`].
 pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Result<Entries> {
     let mut entries = Entries::new();
     entries.insert("tmp".to_owned(), Entry::Folder(0o1777));
@@ -139,8 +139,8 @@ impl Libraries {
         }
     }
 
-    /// The default folders of this machine's loader. The image uses the same paths, because it
-    /// contains the same loader.
+    /// The folders in which this machine's dynamic loader searches for libraries by default. The
+    /// image uses the same paths, because it contains the same loader.
     fn folders(&self) -> Vec<PathBuf> {
         let triplet = match self.arch.as_str() {
             "arm64" => "aarch64-linux-gnu",
@@ -244,8 +244,8 @@ impl Libraries {
     }
 }
 
-/// The command names of busybox. They are read from the sorted table in its file, so busybox need
-/// not run.
+/// The command names of busybox. They are read from the sorted table in the busybox binary, so
+/// busybox need not run.
 pub(crate) fn applets(busybox: &[u8]) -> Vec<String> {
     let start = b"\0[\0[[\0";
     let Some(at) = busybox.windows(start.len()).position(|window| window == start) else {

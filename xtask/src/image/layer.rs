@@ -1,4 +1,5 @@
-//! Packs files into a layer that depends only on their content: owner, times and order are fixed.
+//! Packs files into an image layer. Owners, times and order are fixed, so the same files always
+//! produce the same bytes.
 
 use std::collections::BTreeMap;
 

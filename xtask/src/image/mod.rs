@@ -1,9 +1,10 @@
-//! `cargo xtask image`: builds the image that nodes run from files on this machine, without a
-//! registry or a Dockerfile.
+//! `cargo xtask image`: builds the container image of the nodes. It uses files on this machine, and
+//! needs no registry or Dockerfile.
 //!
-//! The image is named after the digest of its two layers: programs and libraries below, the agent
-//! above. The inputs of the last build are recorded in the target folder, so checking an unchanged
-//! image costs only a few dozen `stat` calls.
+//! The image is named after the digest of its two layers, which is called its key. The lower layer
+//! holds etcd, busybox and libraries, and the upper layer holds the agent. The inputs of the last
+//! build are recorded in the target folder, so checking an unchanged image costs only a few dozen
+//! `stat` calls.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Build the image and load it into the engine
+    /// Build the image and load it into Docker or Podman
     Build(Build),
 }
 
@@ -52,19 +53,19 @@ enum Verb {
 struct Build {
     #[command(flatten)]
     given: Given,
-    /// List the contents, and build nothing
+    /// List the programs that the image would contain, without building it
     #[arg(long)]
     plan: bool,
 }
 
 /// An image that can be loaded into the engine.
 pub(crate) struct Prepared {
-    /// Digest of its layers.
+    /// The digest of the image's layers.
     pub(crate) key: String,
-    /// Its tag: repository and key.
+    /// The image's tag, as `repository:key`.
     pub(crate) tag: String,
     given: Given,
-    /// The archive, if it had to be built to know the key.
+    /// The archive, if it was already built in order to compute the key.
     archive: Option<Vec<u8>>,
 }
 
@@ -72,7 +73,7 @@ pub(crate) struct Prepared {
 pub(crate) struct Loaded {
     /// Size in bytes.
     pub(crate) size: i64,
-    /// Whether it had to be loaded.
+    /// Whether this run loaded the image because the engine did not have it yet.
     pub(crate) fresh: bool,
 }
 
@@ -126,7 +127,7 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// An image that is only planned.
+/// The result of planning an image for `--plan`.
 pub(crate) enum Planned {
     /// Nothing has to be built or fetched for the image.
     Known(Prepared),
@@ -248,7 +249,8 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
         }
     };
     engine.load_image(archive).await?;
-    // The image has a fixed creation time, so `gc` uses the time of its last tag.
+    // Tag the image again, so that the engine records the time. `gc` needs that time to find old
+    // images, because all our images have the same creation time.
     engine.tag_image(&image.tag, NODE_IMAGE, &image.key).await?;
     let size = engine.image_size(&image.tag).await?.unwrap_or_default();
     Ok(Loaded { size, fresh: true })
@@ -280,7 +282,8 @@ pub(crate) fn engine_listens() -> bool {
     })
 }
 
-/// The programs for an image, for `doctor`: name, whether it is available, and its path or source.
+/// Lists the programs of an image for `doctor`. Each entry has the program's name, whether it is
+/// available, and its path or how to get it.
 pub(crate) fn inventory(arch: &str) -> Vec<(&'static str, bool, String)> {
     let given = Given::from_environment();
     let found = sources::find(&given, arch).ok();

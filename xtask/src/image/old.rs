@@ -1,5 +1,5 @@
 //! Removes images that no node runs any more, because each change of the agent creates a new image.
-//! It keeps the last two images, and those that a user has tagged.
+//! The two newest unused images are kept, and so are images that a user has tagged.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,16 @@ const KEPT: usize = 2;
 /// The names that quorate gives to images.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
-/// Tags of node images that no container uses, without the newest ones.
+/// Tags of node images that no container uses, except the newest [`KEPT`] images.
 ///
 /// # Errors
-/// The engine does not list its images or containers.
+/// The engine fails to list its images or containers.
 pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     let mut dated = Vec::new();
     for image in engine.images().await?.into_iter().filter(ours) {
         let tagged = engine.image_tagged(&image.id).await?;
-        // Skip images without a tag time. Podman does not report it, so such an image might be new.
+        // Skip images without a tag time. Podman does not report that time, so such an image might
+        // be new.
         if !tagged.is_empty() && !tagged.starts_with("0001") {
             dated.push((tagged, image));
         }

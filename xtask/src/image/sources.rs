@@ -8,16 +8,16 @@ use crate::paths::{self, Exit};
 /// Paths of programs that the user specified. The other programs are found automatically.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Given {
-    /// A Linux etcd, 3.4 or newer
+    /// The etcd binary for the nodes (Linux, version 3.4 or newer)
     #[arg(long, value_name = "PATH", env = "QUORATE_ETCD", hide_env_values = true)]
     pub(crate) etcd: Option<PathBuf>,
-    /// A Linux etcdctl
+    /// The etcdctl binary for the nodes (Linux)
     #[arg(long, value_name = "PATH", env = "QUORATE_ETCDCTL", hide_env_values = true)]
     pub(crate) etcdctl: Option<PathBuf>,
-    /// A static Linux busybox
+    /// The busybox binary for the nodes (Linux, statically linked)
     #[arg(long, value_name = "PATH", env = "QUORATE_BUSYBOX", hide_env_values = true)]
     pub(crate) busybox: Option<PathBuf>,
-    /// An agent to use instead of building one
+    /// Use this quorate binary in the nodes instead of building one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     pub(crate) agent: Option<PathBuf>,
 }
@@ -35,18 +35,18 @@ impl Given {
     }
 }
 
-/// The record of the last busybox that was checked. Reading its two megabytes on each `up` would
-/// take noticeable time.
+/// The file that remembers which busybox last passed the check. It saves reading the two megabytes
+/// of busybox on each `up`.
 const BUSYBOX: &str = "busybox.json";
 
 /// The programs that were found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// etcd.
+    /// The path of etcd.
     pub(crate) etcd: Option<PathBuf>,
-    /// etcdctl. Nodes can run without it.
+    /// The path of etcdctl. Nodes can run without it.
     pub(crate) etcdctl: Option<PathBuf>,
-    /// busybox.
+    /// The path of busybox.
     pub(crate) busybox: Option<PathBuf>,
 }
 
@@ -117,7 +117,7 @@ fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     let mut file = std::fs::File::open(path).map_err(cannot)?;
     let mut bytes = Vec::new();
     if program != "busybox" {
-        // Allocated on the heap, because the reader needs aligned bytes.
+        // Allocated on the heap, because the ELF parser needs aligned bytes.
         let mut head = vec![0; 64];
         let length = file.read(&mut head).map_err(cannot)?;
         return elf::machine(path, &head[..length], arch);

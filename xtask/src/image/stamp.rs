@@ -31,7 +31,7 @@ struct Memory {
 }
 
 impl Seen {
-    /// Whether it was modified after this time.
+    /// Whether the file was modified after `moment`.
     pub(crate) fn is_newer(&self, moment: SystemTime) -> bool {
         UNIX_EPOCH + Duration::from_nanos(self.changed) > moment
     }

@@ -1,5 +1,5 @@
-//! Builds the image of the helpers that change a node's network: busybox, this machine's `nft` and
-//! `tc`, and `netshim` for delays. Nodes do not need these programs.
+//! Builds the image of the helper containers that change a node's network. It contains busybox,
+//! this machine's `nft` and `tc`, and `netshim` for delays. Nodes do not need these programs.
 
 use std::path::PathBuf;
 
@@ -56,7 +56,7 @@ pub(crate) async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String>
     Ok(tag)
 }
 
-/// A program of this machine.
+/// Finds a program on this machine. If it is missing, the error suggests installing `package`.
 fn program(name: &str, package: &str) -> anyhow::Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(FOLDERS.map(PathBuf::from));

@@ -12,7 +12,7 @@ use crate::{image, paths};
 
 /// Files that an administrator edits; an upgrade keeps the edits.
 const CONFIGURATION: &str = "/etc/default/quorate\n/etc/quorate/site.yaml\n";
-/// The scripts that Debian runs before and after the files change.
+/// The scripts that Debian runs when it installs, upgrades or removes the package.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// Whether this machine can make the package.
@@ -79,7 +79,7 @@ Description: agent that keeps a host as a YAML file describes it
     text
 }
 
-/// How many KiB the files take.
+/// The total size of the files below `folder`, in KiB.
 fn size(folder: &Path) -> anyhow::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(folder)? {

@@ -26,7 +26,7 @@ pub(crate) struct Args {
     /// Directory for the packages [default: target/package]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Package this agent instead of building one
+    /// Package this quorate binary instead of building one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     agent: Option<PathBuf>,
     /// Print the paths of the packages as JSON

@@ -17,11 +17,11 @@ pub(super) struct Kind {
     /// Whether the tests mostly wait for clusters. Then more tests run at once than there are
     /// processors.
     pub(super) waits: bool,
-    /// Which tests run at the same time as these.
+    /// The lane, which determines the other tests that run in parallel with this kind.
     pub(super) lane: Lane,
     /// Whether property tests are counted in a separate row.
     pub(super) properties: bool,
-    /// An environment variable that makes the tests do more, with its value.
+    /// An environment variable and its value, which select a longer version of the tests.
     pub(super) more: Option<(&'static str, &'static str)>,
     /// The Debian release whose etcd the tests use instead of the default one.
     pub(super) suite: Option<&'static str>,
@@ -30,7 +30,7 @@ pub(super) struct Kind {
 /// A group of kinds. The kinds of a lane run one after another, and the lanes run in parallel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// Tests that only compute. They have a lower priority.
+    /// CPU-bound tests, which run at a lower priority.
     Compute,
     /// Tests that start agents and etcd as processes.
     Processes,
@@ -47,14 +47,14 @@ pub(super) enum Runner {
     Programs {
         /// The programs.
         programs: Vec<Program>,
-        /// Their arguments, which select tests.
+        /// The arguments that select the tests in each program.
         words: Vec<String>,
     },
     /// Runs the toolkit with these arguments.
     Xtask(Vec<String>),
 }
 
-/// The names of tests that need a container engine contain this.
+/// A test that needs a container engine has this text in its name.
 const NEEDS_ENGINE: &str = "engine_";
 
 /// Runs one test at a time. Used for tests that measure times, and for second attempts.
@@ -62,17 +62,17 @@ const ALONE: &str = "--test-threads=1";
 /// Runs three tests at a time on two processors, because tests with containers spend a third of
 /// their time waiting.
 const IN_PARALLEL: &str = "--test-threads=3";
-/// The tests with containers that measure times and disk usage.
+/// The name filter for the container tests that measure times and disk usage.
 const MEASURE: &str = "figures::";
 
 /// Test programs that mostly wait for clusters.
 const WAIT: [&str; 6] = ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
 
-/// Test programs that only compute, besides the unit tests.
+/// CPU-bound test programs, besides the unit tests.
 const COMPUTE: [&str; 5] = ["membership", "schema", "simulation", "templates", "yaml"];
 
 /// Returns all kinds in the order in which they run, starting with the fastest. The first package
-/// in `programs` is that of the agent.
+/// in `programs` must be the agent's package.
 pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
     let agent = programs.first().map(|one| &one.folder);
     let (agents, others): (Vec<_>, Vec<_>) =
@@ -129,7 +129,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
 }
 
 impl Runner {
-    /// Runs only these tests, one after another. Returns `None` if single tests cannot be selected.
+    /// Returns a runner for only the named tests, one after another. Returns `None` if single tests
+    /// cannot be selected.
     pub(super) fn repeat(&self, names: &[String]) -> Option<Runner> {
         let Runner::Programs { programs, .. } = self else { return None };
         let words = [ALONE, "--exact"].into_iter().map(Into::into);

@@ -87,7 +87,7 @@ pub(super) struct Row {
     pub(super) kind: String,
     /// The results.
     pub(super) counts: Counts,
-    /// The duration, including the build.
+    /// How long the tests took.
     pub(super) took: Duration,
     /// A remark, for example why the tests did not run.
     pub(super) note: String,

@@ -16,7 +16,7 @@ use crate::paths;
 /// A test program.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Program {
-    /// The directory of its package, where it runs.
+    /// The directory of the program's package, which is also its working directory.
     pub(super) folder: PathBuf,
     /// The kind of cargo target: `lib` or `bin` for unit tests, `test` for a program under
     /// `tests/`.

@@ -51,7 +51,7 @@ impl Paths {
     }
 }
 
-/// Missing paths in backticks, and broken relative links.
+/// Reports paths in backticks that do not exist, and broken relative links.
 pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding> {
     let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut found = Vec::new();
@@ -82,7 +82,7 @@ pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding>
     found
 }
 
-/// A relative path from a folder; `None` when it leaves the repository.
+/// Resolves `relative` against `folder`. `None` if the result is outside the repository.
 fn resolve(folder: &str, relative: &str) -> Option<String> {
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in relative.split('/') {

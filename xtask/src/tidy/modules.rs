@@ -9,7 +9,7 @@ use super::source::Source;
 /// The page that holds the tables.
 pub(super) const PAGE: &str = "ARCHITECTURE.md";
 
-/// The tables of the page.
+/// The tables of `ARCHITECTURE.md`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tables {
     /// Rows of the agent's modules.
@@ -26,16 +26,17 @@ pub(super) type Rows = BTreeMap<String, Row>;
 /// The rules for one module.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Row {
-    /// Its line on the page.
+    /// The line of this row in `ARCHITECTURE.md`.
     pub(super) line: usize,
-    /// The modules that it may use.
+    /// The modules that this module may use.
     pub(super) may_use: BTreeSet<String>,
     /// Whether the module must be pure, that is, free of I/O.
     pub(super) pure: bool,
 }
 
 impl Tables {
-    /// The tables for a file, and the prefix of its rows in the owners' table.
+    /// Returns the module table that covers a file (agent or toolkit), and the prefix that those
+    /// modules have in the table of library owners.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }
@@ -46,7 +47,7 @@ impl Tables {
     }
 }
 
-/// Reads the page. A table belongs to the heading before it.
+/// Parses `ARCHITECTURE.md`. A table belongs to the heading before it.
 pub(super) fn read(page: &str) -> Tables {
     let mut tables = Tables::default();
     let mut heading = "";

@@ -13,7 +13,7 @@ pub(super) const PERMISSIONS: &str = "xtask/tidy.toml";
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Permissions {
-    /// SPDX names.
+    /// The SPDX identifiers of the permitted licences.
     licences: BTreeSet<String>,
     /// Packages that may use an otherwise forbidden licence, each with the reason.
     #[serde(default)]
@@ -23,7 +23,7 @@ pub(super) struct Permissions {
     duplicates: BTreeMap<String, String>,
 }
 
-/// The needed part of `cargo metadata`.
+/// The fields of `cargo metadata` that the checks read.
 #[derive(Debug, Deserialize)]
 pub(super) struct Metadata {
     packages: Vec<Package>,
@@ -135,7 +135,7 @@ impl Expression<'_> {
         }
         let name = self.words.get(self.at).copied().unwrap_or("");
         self.at += 1;
-        // An exception only grants more rights, so ignore it.
+        // A licence exception (`WITH`) only grants more rights, so ignore it.
         if self.take("WITH") {
             self.at += 1;
         }

@@ -1,4 +1,5 @@
-//! Pure modules use no clock, randomness, async code, files, processes, sockets or threads.
+//! Checks that pure modules use no clock, randomness, async code, files, processes, sockets or
+//! threads.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
@@ -6,7 +7,8 @@ use syn::visit::{self, Visit};
 use super::finding::Finding;
 use super::source::Source;
 
-/// Forbidden beginnings and ends of paths in a pure module.
+/// A pure module must not use a Rust path that starts with one of these prefixes, or that ends with
+/// one of [`ENDS`].
 const BEGINNINGS: [&[&str]; 9] = [
     &["tokio"],
     &["tokio_util"],
@@ -29,7 +31,7 @@ const ENDS: [&[&str]; 8] = [
     &["time", "SystemTime"],
 ];
 
-/// Uses of forbidden paths in a file of a pure module.
+/// Reports forbidden paths and async code in a file of a pure module.
 pub(super) fn check(source: &Source) -> Vec<Finding> {
     let mut found = Vec::new();
     for named in source.names() {

@@ -1,4 +1,5 @@
-//! A parsed Rust file for the checks, with its test code and the absolute paths in its code.
+//! Parses a Rust file for the checks. Finds its test code, and the Rust paths (such as
+//! `crate::a::B`) that the other code uses.
 
 use std::ops::RangeInclusive;
 
@@ -8,7 +9,7 @@ use syn::visit::{self, Visit};
 
 /// A parsed file.
 pub(super) struct Source {
-    /// Its path from the repository's root.
+    /// The file's path from the repository's root.
     pub(super) path: String,
     /// The whole text.
     pub(super) text: String,
@@ -26,14 +27,15 @@ pub(super) struct Source {
 /// A path in the code outside tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Named {
-    /// Its parts. The first one is `crate` for items of the same crate. Other paths are unchanged.
+    /// The segments of the path. The first segment is `crate` for items of the same crate. Other
+    /// paths are unchanged.
     pub(super) parts: Vec<String>,
-    /// Its line.
+    /// The line on which the path appears.
     pub(super) line: usize,
 }
 
 impl Source {
-    /// Parses a file. If it is not valid Rust, the error names the place.
+    /// Parses a file. If it is not valid Rust, the error names the line.
     pub(super) fn parse(path: &str, text: &str) -> Result<Source, String> {
         let tree = syn::parse_file(text)
             .map_err(|error| format!("not parsed: {error} (line {})", error.span().start().line))?;
@@ -95,7 +97,8 @@ fn module_of(path: &str) -> Option<Vec<String>> {
     Some(parts)
 }
 
-/// `#[cfg(test)]`, `#[cfg(all(test, …))]` or `#[test]` and the like.
+/// Whether the attributes mark test code, such as `#[cfg(test)]`, `#[cfg(all(test, …))]` or
+/// `#[test]`.
 pub(super) fn is_for_tests(attributes: &[syn::Attribute]) -> bool {
     has_test_attribute(attributes)
         || attributes.iter().any(|attribute| {

@@ -57,8 +57,8 @@ impl Visit<'_> for Habits<'_> {
     }
 }
 
-/// Finds paths that exist only on one machine. `here` are the paths of this machine: the repository
-/// and the home folder.
+/// Finds paths that exist only on one machine. `here` lists such paths for this machine, for
+/// example the repository's root.
 pub(super) fn check_machine_paths(path: &str, text: &str, here: &[String]) -> Vec<Finding> {
     // Join the paths from parts, so that the check does not report this file.
     let common = [["/Us", "ers/"].concat(), ["/root", "/."].concat()];

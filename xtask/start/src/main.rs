@@ -84,7 +84,7 @@ fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan
     }
 }
 
-/// Whether the user named an agent, which needs no build.
+/// Whether the user set `QUORATE_AGENT`, so that the agent need not be built.
 fn given_agent() -> bool {
     std::env::var_os("QUORATE_AGENT").is_some_and(|path| !path.is_empty())
 }

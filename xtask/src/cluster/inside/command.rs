@@ -1,16 +1,18 @@
 //! Runs a command in a node, with a timeout.
 //!
-//! The timeout runs inside the node, because a command continues when its client has disconnected.
-//! The output streams are also joined inside the node, because their order would vary otherwise.
+//! The timeout is enforced inside the node, because a command keeps running after its client has
+//! disconnected. Stdout and stderr are also merged inside the node, which keeps their lines in
+//! order.
 
 use std::time::{Duration, Instant};
 
 use crate::engine::{Answer, Engine, ExecRequest};
 
-/// How much longer than the command's timeout to wait for an answer. After that, the node counts as
-/// dead.
+/// Extra time to wait for the node after the command's timeout has expired. A node that has not
+/// answered by then counts as dead.
 const GRACE: Duration = Duration::from_secs(5);
-/// Marks a command and its child processes, so that all of them can be killed after a timeout.
+/// The environment variable that marks a command and its child processes, so that all of them can
+/// be killed after a timeout.
 const MARK: &str = "QUORATE_EXEC";
 
 /// The result of a command in a node.

@@ -10,7 +10,7 @@ use crate::paths::Exit;
 
 /// Time limit for creating a folder or moving a file in a node.
 const MOVE: Duration = Duration::from_secs(10);
-/// Folders of the image. Their modes must not change.
+/// Folders that already exist in the image. A copy must not change their modes.
 const THERE: [&str; 10] =
     ["bin", "etc", "etc/quorate", "root", "run", "tmp", "usr", "usr/bin", "var", "var/lib"];
 
@@ -71,7 +71,8 @@ pub(crate) async fn copy(
     }
 }
 
-/// The target of a file that is copied into a folder of a running node. The file keeps its name.
+/// Returns the target path of a copy. If `from` is a file and `to` is a folder in a running node,
+/// the file's name is appended to `to`.
 async fn into_folder(
     engine: &Engine,
     node: &Container,
@@ -88,8 +89,8 @@ async fn into_folder(
 
 type File = (String, Vec<u8>, u32);
 
-/// The files below a local path, each with its target. A target that ends in `/` is a folder for
-/// the files.
+/// The files below a local path, each with its target. If `to` ends in `/`, the name of `from` is
+/// appended to it.
 fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let missing = |e: std::io::Error, path: &Path| {
         Exit::error(Exit::FAILED, format!("{}: {e}", path.display()))
@@ -175,7 +176,7 @@ pub(crate) fn entries(path: &str, bytes: &[u8], mode: u32) -> Vec<FileEntry> {
     entries
 }
 
-/// Copies a file or a folder from a node to this machine. Skips links in it.
+/// Copies a file or a folder from a node to this machine. Links inside the folder are skipped.
 ///
 /// # Errors
 /// The path does not exist, is neither a file nor a folder, or cannot be written on this machine.

@@ -1,5 +1,6 @@
 //! `cluster deploy`: copies a directory to a running node, and runs `quorate deploy` there. The
-//! node's agent knows how to reach the store, and needs neither ports nor certificates from here.
+//! node's agent already has access to the store, so this machine needs no published ports or
+//! certificates.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,22 +17,23 @@ use crate::paths::Exit;
 use crate::project::CONFIGURATION;
 use crate::ui::Ui;
 
-/// `quorate deploy` ends by itself after its `--wait`. This limit only ends a command that hangs.
+/// Time limit for `quorate deploy`. It matters only if the command hangs, because the command
+/// normally ends within its own `--wait`.
 const LIMIT: Duration = Duration::from_secs(3600);
 /// Time limit for creating or removing the directory in the node.
 const MOVE: Duration = Duration::from_secs(10);
 /// The directory of git, which `quorate deploy` ignores.
 const GIT: &str = ".git";
-/// The largest directory that is copied. This exceeds the limit of a deploy, so that `quorate
-/// deploy` can report which files are too large.
+/// Maximum size of a directory that is copied to a node. It is higher than the size limit of a
+/// deploy, so that `quorate deploy` can report which files are too large.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// A directory on its way to a node.
+/// A directory that has been read into memory, to be copied to a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
-    /// The last part of its path, which `quorate deploy` shows.
+    /// The last part of the directory's path, which `quorate deploy` shows.
     name: String,
-    /// Its files, with paths that start with its name.
+    /// The files in the directory. Each path starts with `name`.
     files: Vec<FileEntry>,
 }
 
@@ -39,7 +41,7 @@ impl Sent {
     /// Reads a directory, or a single file.
     ///
     /// # Errors
-    /// Something in it cannot be read, is neither a file nor a directory, or is too large.
+    /// An entry is unreadable or is neither a file nor a directory, or the total size is too large.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Sent> {
         let wrong = |path: &Path, why: &dyn std::fmt::Display| {
             Exit::error(Exit::FAILED, format!("cannot deploy {}: {why}", path.display()))
@@ -103,7 +105,7 @@ pub(crate) async fn deploy(
     let done = stop.race(run(engine, &node.id, (sent, &folder), arguments(sent, flags, global)));
     let done = done.await;
     if done.is_err() {
-        // Ignore errors: the first one matters more.
+        // Ignore errors of the cleanup, so that the user sees the original error.
         drop(command::end(engine, &node.id).await);
     }
     let remove = ["rm", "-rf", &folder].map(str::to_owned);
@@ -122,7 +124,8 @@ pub(crate) async fn deploy(
 
 /// Creates an empty directory in a node, and returns its path.
 async fn create(engine: &Engine, id: &str) -> anyhow::Result<String> {
-    // Nodes that are plain processes have this directory for themselves, but share `/tmp`.
+    // Avoid `/tmp`, which nodes share if they are plain processes. Each node has its own
+    // configuration directory.
     let words = ["mktemp", "-d", &format!("{CONFIGURATION}/deploy.XXXXXX")].map(str::to_owned);
     let output = command::program(engine, id, &words, MOVE).await?;
     match (output.exit, output.lines.as_slice()) {
@@ -143,8 +146,8 @@ async fn run(
     Ok(command::program(engine, id, &words, LIMIT).await?)
 }
 
-/// The arguments of `quorate deploy`. The path starts with `./`, because a directory can have the
-/// name of a command.
+/// The arguments of `quorate deploy`. The path starts with `./`, so that a directory named
+/// `status`, for example, is not mistaken for a subcommand.
 fn arguments(sent: &Sent, flags: &[String], global: &Global) -> Vec<String> {
     let json = global.json && !flags.iter().any(|flag| flag == "--json");
     let path = format!("./{}", sent.name);

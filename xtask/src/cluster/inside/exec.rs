@@ -1,5 +1,5 @@
-//! `cluster exec`: runs a command in one node or in all, and prints the output of each. If some
-//! nodes cannot run it, the output of the others is still printed.
+//! `cluster exec`: runs a command in one node or in several, and prints each node's output. If some
+//! nodes cannot run the command, the output of the others is still printed.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::engine::{Answer, Container, Engine};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 
-/// Runs the command. An interrupt also ends the processes that it started.
+/// Runs the command. An interrupt also ends the processes that the command started.
 ///
 /// # Errors
 /// Some nodes cannot run the command, or time out. The output of the others is printed first.
@@ -60,7 +60,7 @@ pub(crate) async fn exec(
     Ok(ExitCode::from(code(&codes)))
 }
 
-/// The results of all nodes, in their order.
+/// Runs the command in all `nodes`, and returns the results in the same order.
 async fn everywhere(
     engine: &Engine,
     nodes: &[(String, Container)],

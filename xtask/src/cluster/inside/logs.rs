@@ -17,9 +17,10 @@ use crate::paths::Exit;
 
 /// With `--follow`, how long a line is buffered in case older lines arrive from other nodes.
 const WINDOW: Duration = Duration::from_millis(250);
-/// Time between two checks whether a stopped node runs again.
+/// How often to check whether a stopped node has been started again.
 const LOOK: Duration = Duration::from_millis(500);
-/// Maximum number of waiting lines. If the screen is slow, the logs are read more slowly.
+/// Maximum number of lines that wait to be printed. When the queue is full, reading the logs
+/// pauses.
 const IN_FLIGHT: usize = 1024;
 /// The colours of the nodes. A node has the same colour in each run.
 const COLOURS: [u8; 6] = [36, 33, 35, 32, 34, 31];
@@ -94,7 +95,8 @@ async fn read(
 ) -> Answer<()> {
     let mut last = String::new();
     loop {
-        // The engine only accepts whole seconds, so it sends the last lines again. Skip those.
+        // The engine accepts `since` only in whole seconds, so it repeats some lines. Skip the
+        // repeated lines.
         let known = std::mem::take(&mut last);
         let mut lines = std::pin::pin!(engine.logs(id, follow, since));
         while let Some(line) = lines.next().await {
@@ -179,8 +181,8 @@ async fn merge(
     Ok(())
 }
 
-/// Formats a time stamp with exactly three decimals. The number of digits in the engine's time
-/// stamps varies, so columns would not be aligned.
+/// Formats a time stamp with exactly three decimals. This keeps columns aligned, because the
+/// engine's time stamps vary in length.
 fn whole(stamp: &str) -> String {
     let (seconds, fraction) = stamp.trim_end_matches('Z').split_once('.').unwrap_or((stamp, ""));
     let fraction: String = fraction.chars().take(3).collect();

@@ -1,4 +1,4 @@
-//! Commands that work inside running nodes: commands, shells, files and logs.
+//! Subcommands that access the inside of nodes: `exec`, `shell`, `cp`, `deploy` and `logs`.
 
 pub(crate) mod command;
 pub(crate) mod copy;

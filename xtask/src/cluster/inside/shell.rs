@@ -14,11 +14,11 @@ use crate::cluster::find;
 use crate::engine::{Engine, ExecRequest, Terminal};
 use crate::paths::Exit;
 
-/// Maximum number of waiting pieces of input. If the node is slow, the terminal is read more
-/// slowly.
+/// Maximum number of input chunks that wait to be sent to the node. When the queue is full, reading
+/// the terminal pauses.
 const TYPED: usize = 64;
 
-/// This terminal in raw mode. Dropping this restores the previous mode.
+/// A guard that keeps the terminal in raw mode. Dropping the guard restores the previous mode.
 struct Raw {
     before: Termios,
 }
@@ -41,7 +41,7 @@ impl Drop for Raw {
     }
 }
 
-/// `cluster shell`. Its exit code is that of the shell.
+/// `cluster shell`. Returns the exit code of the shell.
 ///
 /// # Errors
 /// There is no terminal, the node does not exist or does not run, or the engine fails.
@@ -100,8 +100,8 @@ async fn talk(engine: &Engine, mut terminal: Terminal) -> anyhow::Result<()> {
                 screen.flush()?;
             }
             Some(piece) = typed.recv() => {
-                // Ignore write errors: a shell that has just ended accepts no input, and the loop
-                // notices its end next.
+                // Ignore write errors: a shell that has just ended accepts no input. The loop ends
+                // when the shell's output closes.
                 if terminal.typed.write_all(&piece).await.is_ok() {
                     terminal.typed.flush().await.ok();
                 }
@@ -111,7 +111,7 @@ async fn talk(engine: &Engine, mut terminal: Terminal) -> anyhow::Result<()> {
     }
 }
 
-/// Sends the terminal's size. Ignores errors, because a terminal also works without it.
+/// Sends the terminal's size. Ignores errors, because the shell is still usable with a wrong size.
 async fn resize(engine: &Engine, exec: &str) {
     if let Some((width, height)) = terminal_size::terminal_size() {
         engine.resize_terminal(exec, (width.0, height.0)).await.ok();

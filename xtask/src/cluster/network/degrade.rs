@@ -1,7 +1,8 @@
 //! `cluster loss`, `delay` and `rate`: degrades a node's network, measures the result, and undoes
 //! the change if the result does not match the request.
 //!
-//! As with cuts, the change is recorded first, and applied again whenever the node starts.
+//! The fault is recorded in the labels of a volume first, so that it can be applied again whenever
+//! the node starts.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,8 +23,8 @@ use crate::ui::Ui;
 /// Maximum number of nodes that are probed.
 const TRIED: usize = 3;
 
-/// Applies one kind of network fault to nodes. `to` limits the fault to traffic with the nodes that
-/// it lists.
+/// Applies one kind of network fault to nodes. If `to` is not empty, the fault affects only traffic
+/// with the nodes in `to`.
 ///
 /// # Errors
 /// The cluster or a node does not exist. The fault is undone if this kernel does not support it or
@@ -49,7 +50,8 @@ pub(crate) async fn worsen(
     let held = scene.wears().0;
     let late = nodes.iter().any(|node| network_faults::late(*node, &held).is_some());
     let tools = image::tools(engine, late || matches!(kind, Kind::Delay(..))).await?;
-    // Getting the tools can take a while. Start the fault's duration only now.
+    // Building the image with the network tools can take a while. Start the fault's duration only
+    // now.
     scene.now = lock::now();
     let (mut done, mut made) = (Vec::new(), Vec::new());
     stop.hold();
@@ -61,8 +63,8 @@ pub(crate) async fn worsen(
         let seen = match scene.wear(&new, &tools, stop).await {
             Ok(seen) => seen,
             Err(failure) => {
-                // Undo the faults of all nodes. Older faults may have expired by now, so update the
-                // time.
+                // Undo the new fault on all nodes. Older faults may have expired by now, so update
+                // the time.
                 scene.now = lock::now();
                 for new in &made {
                     scene.take_back(new, &tools).await?;
@@ -120,7 +122,7 @@ impl Scene<'_> {
         for old in held.iter().filter(|wear| wear.replaces(new)) {
             self.note(old).await?;
         }
-        // Ignore this error, because the first error is the cause.
+        // Ignore errors while undoing, so that the user sees the original error.
         drop(self.wear_out(new.node, &held, tools).await);
         Ok(())
     }
@@ -132,8 +134,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Removes the helpers that an interrupted run left behind. The caller holds the cluster's
-    /// lock, so no other command is using helpers.
+    /// Removes the helper containers that an interrupted run left behind. The caller holds the
+    /// cluster's lock, so no other command is using helpers.
     pub(crate) async fn end_helpers(&self) -> anyhow::Result<()> {
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         let at_work =
@@ -155,14 +157,15 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Gives a node's network exactly the recorded faults.
+    /// Applies the faults that `all` lists for this node, and removes its other faults.
     pub(crate) async fn wear_out(&self, node: u8, all: &[Wear], tools: &str) -> anyhow::Result<()> {
         let Some(container) = self.node(node) else { return Ok(()) };
         if !matches!(container.state, State::Running | State::Paused) {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // Read the list again, because helpers that were started a moment ago must be removed too.
+        // List the containers again, because helpers that were started a moment ago must be removed
+        // too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;
@@ -228,7 +231,7 @@ impl Scene<'_> {
         Err(Exit::error(Exit::NO_EFFECT, text))
     }
 
-    /// Ends the chosen faults and returns them.
+    /// Ends the faults that `meant` selects, and returns them.
     pub(crate) async fn recover(&self, meant: impl Fn(&Wear) -> bool) -> anyhow::Result<Vec<Wear>> {
         let (held, over) = self.wears();
         let (gone, kept): (Vec<Wear>, Vec<Wear>) = held.into_iter().partition(|wear| meant(wear));
@@ -245,7 +248,8 @@ impl Scene<'_> {
         Ok(gone)
     }
 
-    /// Restores the recorded faults of restarted nodes, because their networks are new.
+    /// Restores the recorded faults of restarted nodes, because a node gets a new network namespace
+    /// at each start.
     pub(crate) async fn wear_again(&self, started: &[String]) -> anyhow::Result<()> {
         let (held, _) = self.wears();
         let nodes: BTreeSet<u8> = (held.iter())
@@ -264,7 +268,7 @@ impl Scene<'_> {
     }
 }
 
-/// Converts the kernel's error to one for the user.
+/// Converts the kernel's error to a message for the user.
 fn impossible(wear: &Wear, failure: &anyhow::Error) -> anyhow::Error {
     let what = wear.kind.word();
     let lacks = match wear.kind {

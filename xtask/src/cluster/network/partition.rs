@@ -1,7 +1,8 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: cuts the network between nodes.
 //!
-//! A cut is recorded first, because a node gets a new network at each start and needs the cut
-//! again. The command reports a cut only after a probe has confirmed it.
+//! A cut blocks the packets from one node to another. It is recorded before it is applied, because
+//! a node loses its routes at each start and the cut must then be restored. The command reports a
+//! cut only after a probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -27,12 +28,12 @@ use crate::ui::{Ui, table};
 /// Time limit for a node to list its routes or to probe other nodes. A probe gives up after 1 s.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// The kind of a cut.
+/// The options of a command that cuts the network.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CutOptions {
-    /// How the cut appears to the nodes.
+    /// How the traffic is blocked.
     pub(crate) mode: Mode,
-    /// Its duration. `None` if it lasts until it is healed.
+    /// How long the cut lasts. `None` if it lasts until it is healed.
     pub(crate) lasting: Option<Duration>,
     /// Drop only the packets that the first side sends.
     pub(crate) one_way: bool,
@@ -44,7 +45,7 @@ impl CutOptions {
     }
 }
 
-/// The parts of a cluster that cuts concern.
+/// The current objects and addresses of a cluster, as needed to create and remove network faults.
 pub(crate) struct Scene<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) cluster: &'a str,
@@ -71,7 +72,7 @@ impl<'a> Scene<'a> {
         nodes.into_iter().find(|(node, _)| *node == names::node(number)).map(|(_, c)| c)
     }
 
-    /// Whether a node runs, so that it has a network and can answer.
+    /// Whether a node is running and not unplugged, so that it can answer probes.
     pub(crate) fn runs(&self, number: u8) -> bool {
         let unplugged = self.cuts().0.iter().any(|cut| (cut.node, cut.peer) == (number, number));
         !unplugged && self.up(number)
@@ -85,7 +86,7 @@ impl<'a> Scene<'a> {
         self.ours.nodes().iter().filter_map(|(node, _)| names::number(node)).collect()
     }
 
-    /// The numbers of nodes that a user names; `h1,h2` counts as two.
+    /// Converts node names to node numbers. An entry may list several nodes, as in `h1,h2`.
     pub(crate) fn named(&self, named: &[String]) -> anyhow::Result<Vec<u8>> {
         let there = self.numbers();
         let known = |node: &str| names::number(node).filter(|number| there.contains(number));
@@ -97,7 +98,7 @@ impl<'a> Scene<'a> {
         all.map(|node| known(node).ok_or_else(|| missing(node))).collect()
     }
 
-    /// The recorded cuts: those in force, and those that have expired.
+    /// Returns the recorded cuts in two sets: active and expired.
     pub(crate) fn cuts(&self) -> (BTreeSet<Cut>, BTreeSet<Cut>) {
         cuts::recorded(&self.ours).into_iter().partition(|cut| cut.holds(self.now))
     }
@@ -143,7 +144,8 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // Read the list again, because helpers that were started a moment ago must be removed too.
+        // List the containers again, because helpers that were started a moment ago must be removed
+        // too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;
@@ -227,8 +229,8 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// The cluster or a node does not exist, or the cut makes no sense. The cut is undone if it is not
-/// possible here or has no effect.
+/// The cluster or a node does not exist, a side is empty, or a node is on both sides. The cut is
+/// undone if it is not possible here or has no effect.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,
@@ -250,7 +252,7 @@ pub(crate) async fn partition(
 /// `cluster isolate`: cuts each of these nodes off from every other one.
 ///
 /// # Errors
-/// As [`partition`].
+/// The same as for [`partition`].
 pub(crate) async fn isolate(
     engine: &Engine,
     cluster: &str,
@@ -272,7 +274,7 @@ pub(crate) async fn isolate(
 /// `cluster ring`: lets each node reach only its two neighbours.
 ///
 /// # Errors
-/// As [`partition`].
+/// The same as for [`partition`].
 pub(crate) async fn ring(
     engine: &Engine,
     cluster: &str,
@@ -289,10 +291,10 @@ pub(crate) async fn ring(
     scene.cut(pairs.into_iter().collect(), manner, &sides, (stop, ui)).await
 }
 
-/// `cluster bridge`: cuts the nodes into two halves that only one node can reach.
+/// `cluster bridge`: splits the cluster into two halves. Only the node `over` still reaches both.
 ///
 /// # Errors
-/// As [`partition`].
+/// The same as for [`partition`].
 pub(crate) async fn bridge(
     engine: &Engine,
     cluster: &str,
@@ -349,7 +351,7 @@ pub(crate) async fn heal(
     let (healed, kept): (BTreeSet<Cut>, BTreeSet<Cut>) = held.into_iter().partition(meant);
     let plugged = scene.plug_in(&healed).await?;
     let touched = healed.iter().chain(&over).map(|cut| cut.node);
-    // If no node is named, check every node, to remove routes without a record too.
+    // If no node is named, check every node, so that routes of unrecorded cuts are removed too.
     let nodes =
         if named.is_empty() { scene.numbers().into_iter().collect() } else { touched.collect() };
     scene.apply(&nodes, &kept).await?;
@@ -461,7 +463,7 @@ pub(crate) async fn faults(engine: &Engine, cluster: &str, json: bool) -> anyhow
 }
 
 impl Scene<'_> {
-    /// Records cuts, makes them and probes them. Undoes them if a probe gets through or if the
+    /// Records cuts, applies them and probes them. Undoes them if a probe gets through or if the
     /// command is interrupted.
     async fn cut(
         &self,
@@ -500,7 +502,7 @@ impl Scene<'_> {
                 self.end_helpers().await?;
                 self.forget(&new).await?;
                 self.record(&replaced).await?;
-                // Return the first error, because it is the cause. Ignore errors while undoing.
+                // Ignore errors while undoing, so that the user sees the original error.
                 drop(self.apply(&nodes, &held).await);
                 return Err(failure);
             }

@@ -23,7 +23,7 @@ use crate::ui::Ui;
 /// Checks that these nodes can be started. An agent does not start without its address.
 ///
 /// # Errors
-/// One of them is unplugged.
+/// One of the nodes is unplugged.
 pub(crate) async fn startable(
     engine: &Engine,
     cluster: &str,
@@ -86,7 +86,7 @@ impl Scene<'_> {
             Ok(tried) => tried,
             Err(failure) => {
                 self.end_helpers().await?;
-                // Return the first error, because it is the cause. Ignore errors while undoing.
+                // Ignore errors while undoing, so that the user sees the original error.
                 drop(self.plug_in(&new).await);
                 drop(self.apply(&nodes, &held).await);
                 self.forget(&new).await?;
@@ -136,8 +136,8 @@ impl Scene<'_> {
             if let Some(node) = self.node(cut.node)
                 && !self.engine.plugged(&node.id).await?
             {
-                // The engine cannot assign the address while our routes exist, so remove them
-                // first.
+                // The engine cannot assign the address while the node has routes for cuts, so
+                // remove those routes first.
                 self.apply(&BTreeSet::from([cut.node]), &BTreeSet::new()).await?;
                 let end = (self.place.address(cut.node), host.clone());
                 self.engine.plug_in(&node.id, self.network(), end).await?;
@@ -160,7 +160,7 @@ impl Scene<'_> {
         Ok(drawn)
     }
 
-    /// The network's id. Names are not unique on every engine.
+    /// The network's id. The name is not used, because some engines allow duplicate network names.
     fn network(&self) -> &str {
         self.ours.networks.first().map_or("", |network| network.id.as_str())
     }

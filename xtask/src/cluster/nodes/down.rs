@@ -102,9 +102,10 @@ pub(crate) async fn remove(engine: &Engine, listed: &Listed) -> anyhow::Result<R
     whole(&left).map(|_| removed)
 }
 
-/// Removes all listed objects: first the markers, then containers, networks and volumes. If the
-/// removal is interrupted, `gc` recognises the leftovers by the missing marker. If an object cannot
-/// be removed, it is added to `left` with the reason, and the removal continues.
+/// Removes all listed objects: first the marker volumes, which mark clusters as complete, then
+/// containers, networks and volumes. If the removal is interrupted, `gc` recognises the leftovers
+/// by the missing marker. If an object cannot be removed, it is added to `left` with the reason,
+/// and the removal continues.
 async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Removed {
     let (markers, volumes): (Vec<_>, Vec<_>) =
         listed.volumes.iter().partition(|v| labels::get(&v.labels, labels::ROLE) == "marker");
@@ -135,7 +136,7 @@ async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Remov
     removed
 }
 
-/// The result of the whole removal.
+/// Returns success if `left` is empty, and otherwise an error that lists the remaining objects.
 fn whole(left: &[String]) -> anyhow::Result<ExitCode> {
     if left.is_empty() {
         return Ok(ExitCode::SUCCESS);

@@ -1,7 +1,7 @@
 //! `cluster node add` and `node rm`: adds and removes nodes while the cluster runs.
 //!
 //! A new node joins as a spare and becomes a voter when the cluster lacks a voter. A removed node
-//! leaves the cluster first, so that the others do not have to wait until they consider it dead.
+//! leaves the cluster first, so that the other nodes need not wait for it to be declared dead.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -36,7 +36,8 @@ pub(crate) struct ResizeOptions {
     pub(crate) force: bool,
     /// Increase the number of voters by the number of new nodes.
     pub(crate) voter: bool,
-    /// Time limit until the cluster has the new size. `None` does not wait.
+    /// How long to wait for the cluster to reach its new size. With `None`, the command does not
+    /// wait.
     pub(crate) wait: Option<Duration>,
 }
 
@@ -47,7 +48,8 @@ impl ResizeOptions {
     }
 }
 
-/// The settings of an existing cluster, for its new nodes.
+/// Reads the settings of an existing cluster from its labels, so that new nodes get the same
+/// settings.
 fn wanted(cluster: &str, ours: &Listed) -> Wanted {
     let nodes = ours.nodes();
     let labels = ours.networks.first().map(|n| n.labels.clone()).unwrap_or_default();
@@ -71,8 +73,8 @@ fn wanted(cluster: &str, ours: &Listed) -> Wanted {
     wanted
 }
 
-/// The numbers of the nodes to create: the named ones that do not exist, or the lowest free
-/// numbers.
+/// Returns the numbers of the nodes in `named` that do not exist yet. If `named` is empty, returns
+/// the lowest `count` free numbers.
 ///
 /// # Errors
 /// A name is not valid for a node, or all numbers are used.

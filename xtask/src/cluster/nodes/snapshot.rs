@@ -23,12 +23,12 @@ use crate::ui::Ui;
 
 /// Time limit for a node to save or restore the store.
 const SAVE: Duration = Duration::from_secs(60);
-/// Time limit until a cluster is ready.
+/// How long to wait for the restored cluster to become ready.
 const READY: Duration = Duration::from_secs(60);
 /// The path of the snapshot in the first node.
 const GIVEN: &str = "/var/lib/quorate-restore.db";
 
-/// `cluster snapshot save`: saves the store from the first node that can do it.
+/// `cluster snapshot save`: tries the running nodes in turn until one has saved a snapshot.
 ///
 /// # Errors
 /// The cluster does not exist, no node can save the store, or the file cannot be written. An old
@@ -80,8 +80,8 @@ fn saved(lines: &[String]) -> Option<(String, u64)> {
     Some((answer["file"].as_str()?.to_owned(), answer["bytes"].as_u64()?))
 }
 
-/// `cluster snapshot restore`: creates a cluster with the data in the file. The caller holds its
-/// lock.
+/// `cluster snapshot restore`: creates a cluster with the data in the file. The caller holds the
+/// cluster's lock.
 ///
 /// # Errors
 /// The cluster already exists, the file is not a snapshot, or the cluster is not ready in time. All
@@ -130,7 +130,7 @@ pub(crate) async fn restore(
     done
 }
 
-/// Creates a cluster from the file on its first node, and then adds the other nodes.
+/// Restores the snapshot on the first node, and then adds the other nodes.
 async fn begin(
     engine: &Engine,
     wanted: &Wanted,

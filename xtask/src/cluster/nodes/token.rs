@@ -1,4 +1,4 @@
-//! Gets the join token that all new nodes of a command use, from a node that already runs.
+//! Gets a join token from a running node. All nodes that one command creates share this token.
 
 use std::time::Duration;
 
@@ -11,17 +11,18 @@ use crate::engine::{Engine, ExecRequest};
 use crate::paths::Exit;
 use crate::project::{AGENT_PATH, STATE};
 
-/// Time limit until the first member can create tokens. It usually takes one second.
+/// How long to wait until the first member can create tokens. The member usually needs one second.
 const FOUNDING: Duration = Duration::from_secs(30);
-/// Pause before the nodes are asked again. There is no event to wait for.
+/// Pause before the nodes are asked again. Polling is necessary, because no event signals that a
+/// node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
-/// Lifetime of the token. It is longer than any `up`.
+/// Lifetime of the token. No run of `up` takes this long.
 const GOOD: &str = "1h";
 
 /// Asks the nodes at these addresses until one of them creates a token for all new nodes.
 ///
 /// # Errors
-/// No node creates one in time. The error contains the last answer of a node.
+/// No node creates a token in time. The error contains the last answer of a node.
 pub(crate) async fn from(
     engine: &Engine,
     wanted: &Wanted,

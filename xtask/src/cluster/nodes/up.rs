@@ -1,5 +1,5 @@
 //! `cluster up`: creates the missing parts of a cluster and waits until it is ready. If that fails
-//! or is interrupted, it removes them again.
+//! or is interrupted, the command removes the parts that it created.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -29,13 +29,13 @@ use crate::ui::{Phase, Ui};
 /// because the agent's socket is inside the node. A query is one exec of about 65 ms, so querying
 /// three nodes five times a second needs much less than one core.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// Number of last log lines of a node that an error shows.
+/// How many lines from the end of a node's log an error message shows.
 const LAST_LINES: usize = 12;
 
 /// The options of `up`.
 #[derive(Debug, Clone)]
 pub(crate) struct UpOptions {
-    /// Time limit until the cluster is ready. `None` does not wait.
+    /// How long to wait for the cluster to become ready. With `None`, the command does not wait.
     pub(crate) wait: Option<Duration>,
     /// Keep all objects after a failure.
     pub(crate) keep_on_failure: bool,
@@ -53,7 +53,8 @@ pub(crate) struct UpOptions {
 pub(crate) struct Made {
     /// Number of nodes that were created or started. 0 if nothing was missing.
     pub(crate) nodes: usize,
-    /// The cluster when it was ready. `None` if the command did not wait.
+    /// The status of the cluster at the moment when it became ready. `None` if the command did not
+    /// wait.
     pub(crate) view: Option<View>,
 }
 
@@ -94,10 +95,10 @@ pub(crate) async fn up(
     make(engine, wanted, manner, &steps, &listed, (stop, ui)).await
 }
 
-/// Adds nodes to a finished cluster. The caller holds its lock.
+/// Adds nodes to an existing cluster. The caller holds the cluster's lock.
 ///
 /// # Errors
-/// As [`up`]. Objects that existed before are kept.
+/// The same as for [`up`]. Objects that existed before are kept.
 pub(crate) async fn add(
     engine: &Engine,
     wanted: &Wanted,
@@ -110,10 +111,10 @@ pub(crate) async fn add(
     make(engine, wanted, manner, &steps, &listed, watched).await
 }
 
-/// Waits until a cluster reaches a state, without changing anything.
+/// Waits until a cluster reaches `manner.goal`, without changing anything.
 ///
 /// # Errors
-/// The cluster does not reach it in time.
+/// The cluster does not reach the goal in time.
 pub(crate) async fn wait_for(
     engine: &Engine,
     wanted: &Wanted,
@@ -143,7 +144,8 @@ async fn make(
             Ok(made)
         }
         Err(failure) if manner.keep_on_failure => {
-            // Create the marker, or the next `gc` would remove the cluster as a leftover.
+            // Mark the cluster as complete, or the next `gc` would remove the cluster as a
+            // leftover.
             run.marker().await?;
             Err(failure)
         }
@@ -163,7 +165,8 @@ async fn make(
     }
 }
 
-/// Removes the objects that a killed run left under this name. Returns the new list of objects.
+/// Removes the objects of this cluster if a killed command left them behind. Returns the objects
+/// that the engine lists afterwards.
 pub(crate) async fn sweep(engine: &Engine, cluster: &str) -> anyhow::Result<Listed> {
     let listed = find::all(engine).await?;
     let ours = listed.of(cluster);
@@ -198,8 +201,8 @@ impl<'a> Run<'a> {
             && founded
             && !spares.is_empty()
         {
-            // The first spares to join become voters. Start the others only after all voters have
-            // joined, so that the same nodes vote in each run.
+            // The first nodes to join become voters. Start the intended spares only after all
+            // voters have joined, so that the same nodes vote in each run.
             self.ready(wait, &Goal::All, &Ui::new(true, true)).await?;
         }
         self.nodes(&spares, &place, listed, steps, &phase).await?;
@@ -218,8 +221,8 @@ impl<'a> Run<'a> {
         Ok(Made { nodes: count, view })
     }
 
-    /// Creates or starts nodes. If one fails, this still waits for the others, so that all created
-    /// objects are known.
+    /// Creates or starts nodes. If one fails, this still waits for the others, so that the cleanup
+    /// knows every object that was created.
     async fn nodes(
         &self,
         wave: &[&Step],
@@ -310,8 +313,8 @@ impl<'a> Run<'a> {
             }
             Step::Unpause(number) => Ok(self.engine.power(&id(*number), Power::Unpause).await?),
             Step::Make(number) => {
-                // A node that returns with its state already knows the other members, and they know
-                // it. It needs no seeds.
+                // A node that is recreated with its old data is still a member, so it needs no
+                // seeds.
                 let back = self.wanted.persist && ours.stored().0.contains(&names::node(*number));
                 let seeds = if back { Vec::new() } else { seeds(*number, place, steps, &ours) };
                 self.make(*number, place, &seeds, back).await?;
@@ -336,8 +339,8 @@ impl<'a> Run<'a> {
         }
         let id = match self.engine.create_container(&spec).await {
             Ok(id) => id,
-            // The lock only covers this user. If another user runs `up` with the same name, the
-            // name of the container causes this conflict.
+            // Another user may be running `up` with the same cluster name, because the lock
+            // excludes only processes of the same user.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 let text = format!(
                     "container {} was created by another program in the meantime. Wait, or use \
@@ -525,8 +528,8 @@ fn no_subnet(site: &Site) -> anyhow::Error {
     Exit::error(Exit::CONFLICT, text)
 }
 
-/// Whether a port can be published on this machine's loopback address. The engine may run
-/// elsewhere, so it makes the final decision.
+/// Whether a port can be published on this machine's loopback address. This is only a hint, because
+/// the engine may run on another machine.
 fn port_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }

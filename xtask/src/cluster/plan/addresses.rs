@@ -2,7 +2,7 @@
 //!
 //! By default, the cluster's name determines where the search for a free subnet and ports starts. A
 //! cluster therefore gets the same addresses again, and two clusters rarely collide. Addresses are
-//! fixed because etcd members know each other by them.
+//! fixed because etcd members store each other's addresses.
 
 use super::names;
 
@@ -10,15 +10,15 @@ use super::names;
 const FIRST_PORT: u16 = 24_000;
 /// Number of ports for one cluster: thirty nodes and a small reserve.
 const PORTS_EACH: u16 = 32;
-/// Number of subnets and port blocks that can be tried.
+/// Number of subnets and port ranges that can be tried.
 const PLACES: u16 = 256;
 
 /// The subnet and ports of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// First three numbers of the subnet, which has 256 addresses.
+    /// The first three octets of the /24 subnet.
     pub(crate) subnet: [u8; 3],
-    /// The base port. Node n is published on this port plus n.
+    /// The base port. The client port of node n is published on this port plus n.
     pub(crate) ports: u16,
 }
 
@@ -35,8 +35,8 @@ impl Place {
         format!("{a}.{b}.{c}.{}", 10 + u16::from(number))
     }
 
-    /// Whether its addresses are loopback addresses of this machine. In that case, no port is
-    /// published.
+    /// Whether the nodes' addresses are loopback addresses of this machine. In that case, no port
+    /// is published.
     pub(crate) fn local(&self) -> bool {
         self.subnet[0] == 127
     }
@@ -52,11 +52,12 @@ impl Place {
 pub(crate) struct Site {
     /// The subnet, or `None` for the first free one.
     pub(crate) subnet: Option<[u8; 3]>,
-    /// The base port: node n is published on this port plus n. `None` selects the first free block.
+    /// The base port: the client port of node n is published on this port plus n. `None` selects
+    /// the first free port range.
     pub(crate) ports: Option<u16>,
 }
 
-/// The first three numbers of a subnet, if it has 256 addresses.
+/// Returns the first three octets of a /24 subnet, or `None` for any other text.
 pub(crate) fn subnet_of(cidr: &str) -> Option<[u8; 3]> {
     let numbers: Vec<u8> =
         cidr.strip_suffix(".0/24")?.split('.').map(str::parse).collect::<Result<_, _>>().ok()?;
@@ -77,15 +78,15 @@ pub(crate) fn parse_subnet(text: &str) -> Result<[u8; 3], String> {
 /// Reads the value of `--publish-base`.
 ///
 /// # Errors
-/// Some nodes would not get their own port above 1023.
+/// The text is not a number, or the ports of some nodes would be outside the range 1024 to 65535.
 pub(crate) fn parse_ports(text: &str) -> Result<u16, String> {
     let base = text.parse().ok().filter(|base| (1023..=u16::MAX - PORTS_EACH).contains(base));
     base.ok_or_else(|| format!("not a port from 1023 to {}", u16::MAX - PORTS_EACH))
 }
 
-/// The subnets to try for a cluster, without those that the engine lists. The first one depends on
-/// the cluster's name, and the others follow in ascending order. If `local`, they are loopback
-/// addresses of this machine.
+/// The subnets to try for a cluster, except the subnets in `listed`, which are in use. The first
+/// one depends on the cluster's name, and the others follow in ascending order. If `local`, they
+/// are loopback addresses of this machine.
 pub(crate) fn subnets(cluster: &str, listed: &[String], local: bool) -> Vec<[u8; 3]> {
     let first = u16::from(names::hash(cluster));
     let [a, b] = if local { [127, 0] } else { [10, 91] };
@@ -95,7 +96,8 @@ pub(crate) fn subnets(cluster: &str, listed: &[String], local: bool) -> Vec<[u8;
     all.filter(|n| !listed.iter().any(|cidr| subnet_of(cidr) == Some(*n))).collect()
 }
 
-/// The port blocks to try for a cluster, in order, without those of other clusters.
+/// The base ports to try for a cluster, in order. The base ports in `taken` belong to other
+/// clusters and are skipped.
 pub(crate) fn blocks(cluster: &str, taken: &[u16]) -> Vec<u16> {
     let first = u16::from(names::hash(cluster));
     let all = (0..PLACES).map(|step| FIRST_PORT + ((first + step) % PLACES) * PORTS_EACH);

@@ -26,10 +26,10 @@ struct Preset {
     name: &'static str,
     nodes: u8,
     voters: u8,
-    /// Whether nodes may change their own network. Network faults need this, because the toolkit
-    /// does not manage Compose clusters.
+    /// Whether nodes may change their own network. Users must inject network faults from inside the
+    /// nodes, because the toolkit does not manage Compose clusters.
     faults: bool,
-    /// Its addresses and ports. They differ from those that `up` tries first.
+    /// The subnet and ports of the cluster. They differ from those that `up` tries first.
     place: Place,
 }
 
@@ -63,7 +63,7 @@ const PRESETS: [Preset; 3] = [
     },
 ];
 
-/// A Compose file. Compose 1.29 supports all of its keys.
+/// A Compose file. It uses only keys that Compose 1.29 supports.
 #[derive(Serialize)]
 struct File {
     version: SpaceAfter<&'static str>,
@@ -114,8 +114,8 @@ pub(crate) fn presets() -> PossibleValuesParser {
     PossibleValuesParser::new(PRESETS.iter().map(|preset| preset.name))
 }
 
-/// `cluster compose`: writes the files, or reports those that differ. With a preset, it writes only
-/// that file and the files that all presets need.
+/// `cluster compose`: writes the files, or with `check` reports the files that are out of date.
+/// With a preset, it writes only the preset's file and the files that all presets need.
 pub(crate) fn compose(check: bool, only: Option<&str>) -> anyhow::Result<ExitCode> {
     let folder = paths::root().join("compose");
     let mut files = vec![(folder.join(".env"), environment())];
@@ -137,7 +137,7 @@ pub(crate) fn compose(check: bool, only: Option<&str>) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether all files are up to date.
+/// Fails if a file is out of date.
 fn same(files: &[(PathBuf, String)], read: &dyn Fn(&Path) -> Option<String>) -> anyhow::Result<()> {
     let drifted: Vec<String> = (files.iter())
         .filter(|(path, text)| read(path).as_ref() != Some(text))

@@ -8,26 +8,26 @@ pub(crate) type Examples = fn(&str) -> anyhow::Result<Example>;
 /// The parts of an example that concern its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Example {
-    /// The path of its page, from the repository's root.
+    /// The path of the example's README, from the repository's root.
     pub(crate) page: String,
     /// Number of nodes.
     pub(crate) nodes: u8,
     /// Number of voters.
     pub(crate) voters: u8,
-    /// The agents that already run when the reader starts.
+    /// Whether and how agents run in the nodes before the example's first step.
     pub(crate) agent: Agent,
-    /// The initial files in its nodes.
+    /// The initial files in the nodes.
     pub(crate) files: Vec<Placed>,
 }
 
-/// A file and its place in the nodes.
+/// A file to copy into nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Placed {
-    /// Its path from the repository's root.
+    /// The source path, relative to the repository's root.
     pub(crate) path: String,
-    /// The nodes that get it. Empty for all nodes.
+    /// The nodes that get the file. Empty for all nodes.
     pub(crate) nodes: Vec<String>,
-    /// Its path in the node.
+    /// The target path in the node.
     pub(crate) to: String,
 }
 

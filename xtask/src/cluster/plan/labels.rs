@@ -1,4 +1,4 @@
-//! The labels on containers, networks and volumes. They are the only record of a cluster.
+//! The labels on containers, networks and volumes. The toolkit records a cluster nowhere else.
 
 use crate::engine::Labels;
 
@@ -8,15 +8,16 @@ pub(crate) const SCHEMA: &str = "dev.quorate.schema";
 pub(crate) const CLUSTER: &str = "dev.quorate.cluster";
 /// Host name of the node.
 pub(crate) const NODE: &str = "dev.quorate.node";
-/// `voter`, `spare`, `network`, `marker`, `state`, `cut`, `wear` or `helper`.
+/// The purpose of the object: `voter`, `spare`, `network`, `marker`, `state`, `cut`, `wear` (packet
+/// loss, delay or rate limit) or `helper`.
 pub(crate) const ROLE: &str = "dev.quorate.role";
 /// Digest of the object's settings.
 pub(crate) const SPEC: &str = "dev.quorate.spec";
-/// Key of an image, on the image and on the nodes that run it.
+/// The digest of an image's inputs. The image and the nodes that run it have this label.
 pub(crate) use crate::image::IMAGE_KEY;
 /// The process that created the object, as [`Owner`] writes it.
 pub(crate) const OWNER: &str = "dev.quorate.owner";
-/// `keep` or `book`.
+/// Whether the cluster belongs to a user (`keep`) or is temporary (`book`); see [`Lease`].
 pub(crate) const LEASE: &str = "dev.quorate.lease";
 /// When the object was created, in seconds of Unix time. This label is needed because the times
 /// that engines list for networks and volumes are not usable.
@@ -66,7 +67,7 @@ pub(crate) enum Lease {
 }
 
 impl Lease {
-    /// Its value in the label.
+    /// The text that is stored in the label.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Lease::Keep => "keep",
@@ -81,14 +82,14 @@ impl Lease {
 pub(crate) struct Owner {
     /// Boot id and pid namespace, because a pid is only unique within them.
     pub(crate) place: String,
-    /// Its pid in that namespace.
+    /// The pid of the process in its pid namespace.
     pub(crate) pid: u32,
     /// The start time in clock ticks since boot. It distinguishes processes that had the same pid.
     pub(crate) started: u64,
 }
 
 impl Owner {
-    /// Its value in the label.
+    /// The text that is stored in the label.
     pub(crate) fn to_label(&self) -> String {
         format!("{}/{}/{}", self.place, self.pid, self.started)
     }

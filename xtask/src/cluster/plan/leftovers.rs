@@ -6,10 +6,11 @@ use super::labels::{Lease, Owner};
 use super::{Listed, labels};
 use crate::engine::Labels;
 
-/// Minimum age of a leftover whose owner cannot be checked from here.
+/// If it is unknown whether the process that created an object still runs, the object must be this
+/// old to count as a leftover.
 pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 
-/// The state of an owner.
+/// Whether the process that created an object is still running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Owned {
     /// The owning process is running.
@@ -21,8 +22,8 @@ pub(crate) enum Owned {
     Elsewhere,
 }
 
-/// The names of clusters that are left over. A cluster is removed as a whole. Its newest object
-/// determines whether it is a leftover.
+/// The names of clusters that are left over. A cluster is removed as a whole. It is a leftover only
+/// if all of its objects are left over.
 pub(crate) fn leftovers(
     listed: &Listed,
     now: u64,
@@ -33,8 +34,8 @@ pub(crate) fn leftovers(
     listed.clusters().into_iter().filter(left).collect()
 }
 
-/// Whether one cluster's objects are left over. A cluster with the lease `keep` counts as a
-/// leftover only if it was never finished.
+/// Whether one cluster's objects are left over. A user's cluster ([`Lease::Keep`]) counts as a
+/// leftover only if `up` never finished creating it.
 pub(crate) fn left_over(
     ours: &Listed,
     now: u64,

@@ -1,19 +1,20 @@
 //! Reads how much memory and processor time a node may use.
 
-/// Default memory of a node. The log that etcd preallocates counts towards it.
+/// Default memory limit of a node. The write-ahead log that etcd preallocates counts towards the
+/// limit.
 pub(crate) const MEMORY: i64 = 256 << 20;
 /// Default processor time of a node, in billionths of a processor.
 pub(crate) const NANO_CPUS: i64 = 1_000_000_000;
-/// Number of nodes that are created at the same time. More are not faster on two cores.
+/// Number of nodes that are created at the same time. A higher number is not faster on two cores.
 pub(crate) const PARALLEL: usize = 4;
 
 /// Minimum memory for an agent and its etcd.
 const LEAST: i64 = 64 << 20;
 
-/// Bytes from `256m`, `1g`, `65536k` or a plain number.
+/// Parses a size such as `256m`, `1g`, `65536k` or a plain number, and returns it in bytes.
 ///
 /// # Errors
-/// The text is none of these, or a node cannot start with so little memory.
+/// The text is not a size, or a node cannot start with so little memory.
 pub(crate) fn memory(text: &str) -> Result<i64, String> {
     let (number, factor) = match text.strip_suffix(['k', 'm', 'g', 'K', 'M', 'G']) {
         None => (text, 1),
@@ -33,7 +34,7 @@ pub(crate) fn memory(text: &str) -> Result<i64, String> {
     }
 }
 
-/// Billionths of a processor from a number like `0.5`.
+/// Parses a number of processors such as `0.5`, and returns it in billionths of a processor.
 ///
 /// # Errors
 /// The text is not a number from 0.05 to 1024.

@@ -11,12 +11,12 @@ pub(crate) enum Measure {
     Loss,
     /// Delay of packets in milliseconds.
     Delay,
-    /// Sending rate in thousand bits per second.
+    /// Sending rate in kbit/s.
     Rate,
 }
 
 impl Measure {
-    /// Its flag, its permitted range, and an example.
+    /// Returns the flag that sets this quantity, the permitted range, and an example command.
     fn form(self) -> (&'static str, RangeInclusive<u32>, &'static str) {
         match self {
             Measure::Loss => ("--pct", 1..=100, "loss h3 20%"),
@@ -47,8 +47,7 @@ impl Measure {
     /// strength. This is unambiguous, because node names never start with a digit.
     ///
     /// # Errors
-    /// There is no strength, more than one, or one outside the permitted range; or no node is
-    /// named.
+    /// No node is named, or the strength is missing, repeated or outside the permitted range.
     pub(crate) fn take(
         self,
         words: &[String],

@@ -1,4 +1,4 @@
-//! Compares the wanted cluster with the engine's lists, and plans the steps of `cluster up`.
+//! Compares the requested cluster with the objects that exist, and plans the steps of `cluster up`.
 
 pub(crate) mod addresses;
 pub(crate) mod compose;
@@ -47,8 +47,8 @@ impl Listed {
         listed
     }
 
-    /// The nodes with persistent state, and the addresses and ports that this state was made for.
-    /// The listing must come from [`Listed::of`].
+    /// The nodes with persistent state, and the addresses and ports that those nodes had. Call this
+    /// only on the result of [`Listed::of`].
     pub(crate) fn stored(&self) -> (Vec<String>, Option<Place>) {
         let state = |v: &&Volume| labels::get(&v.labels, labels::ROLE) == "state";
         let mut volumes: Vec<&Volume> = self.volumes.iter().filter(state).collect();
@@ -78,7 +78,7 @@ impl Listed {
         names
     }
 
-    /// The nodes in the order of their numbers. The listing must come from [`Listed::of`].
+    /// The nodes in the order of their numbers. Call this only on the result of [`Listed::of`].
     pub(crate) fn nodes(&self) -> Vec<(String, &Container)> {
         let mut nodes: Vec<(String, &Container)> = (self.containers.iter())
             .map(|c| (labels::get(&c.labels, labels::NODE).to_owned(), c))
@@ -88,14 +88,14 @@ impl Listed {
         nodes
     }
 
-    /// The subnet and ports of the cluster. The listing must come from [`Listed::of`].
+    /// The subnet and ports of the cluster. Call this only on the result of [`Listed::of`].
     pub(crate) fn place(&self) -> Option<Place> {
         let network = self.networks.first()?;
         let subnet = network.subnets.iter().find_map(|cidr| addresses::subnet_of(cidr))?;
         Some(Place { subnet, ports: labels::get(&network.labels, labels::PORTS).parse().ok()? })
     }
 
-    /// The number of voters that the cluster was created with. The listing must come from
+    /// The number of voters that the cluster was created with. Call this only on the result of
     /// [`Listed::of`].
     pub(crate) fn voters(&self) -> usize {
         let said = self.networks.first().and_then(|n| n.labels.get(labels::VOTERS)?.parse().ok());
@@ -104,7 +104,7 @@ impl Listed {
         said.unwrap_or_else(|| self.containers.iter().filter(marked).count())
     }
 
-    /// Whether `up` finished creating the cluster. The listing must come from [`Listed::of`].
+    /// Whether `up` finished creating the cluster. Call this only on the result of [`Listed::of`].
     pub(crate) fn finished(&self) -> bool {
         self.volumes.iter().any(|v| labels::get(&v.labels, labels::ROLE) == "marker")
     }
@@ -121,12 +121,12 @@ pub(crate) enum Step {
     Start(u8),
     /// Resume the n-th node.
     Unpause(u8),
-    /// Create the marker.
+    /// Create the volume that marks the cluster as complete.
     Marker,
 }
 
 impl Step {
-    /// The number of the node that it concerns.
+    /// The number of the node that this step acts on.
     pub(crate) fn number(&self) -> Option<u8> {
         match self {
             Step::Make(number) | Step::Start(number) | Step::Unpause(number) => Some(*number),
@@ -138,7 +138,7 @@ impl Step {
 /// Why `up` stops before it changes anything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Conflict {
-    /// An object has a name that we need but does not belong to us. Holds the error message.
+    /// An object outside the cluster has a name that the cluster needs. Holds the error message.
     Foreign(String),
     /// The existing cluster has other settings. Holds the differences, one per line.
     Differs(Vec<String>),
@@ -162,8 +162,8 @@ impl Conflict {
 /// Plans the steps that are missing.
 ///
 /// # Errors
-/// An object that is not ours has our name, or the existing cluster has other settings. `up`
-/// changes nothing in that case.
+/// An object outside the cluster has a name that the cluster needs, or the existing cluster has
+/// other settings. `up` changes nothing in that case.
 pub(crate) fn plan(wanted: &Wanted, listed: &Listed) -> Result<Vec<Step>, Conflict> {
     if let Some(text) = foreign(wanted, listed) {
         return Err(Conflict::Foreign(text));
@@ -226,7 +226,7 @@ fn foreign(wanted: &Wanted, listed: &Listed) -> Option<String> {
     if listed.networks.iter().any(|n| n.name == name && not_ours(&n.labels)) {
         return Some(sentence("network", &name));
     }
-    // The 20.10 engine allows two networks with the same name, and containers could join either of
+    // Docker 20.10 allows two networks with the same name, and containers could join either of
     // them.
     if listed.networks.iter().filter(|n| n.name == name).count() > 1 {
         return Some(format!(

@@ -6,7 +6,8 @@ use crate::paths::Exit;
 pub(crate) const USUAL: &str = "demo";
 /// Maximum length of a cluster name.
 const LONGEST: usize = 20;
-/// Maximum number of nodes in a cluster. A block of 32 ports is enough for them.
+/// Maximum number of nodes in a cluster. Their published ports fit into the cluster's range of 32
+/// ports.
 pub(crate) const MOST_NODES: u8 = 30;
 
 /// Checks a cluster's name. Used as a parser by clap.
@@ -25,12 +26,12 @@ pub(crate) fn parse(text: &str) -> Result<String, String> {
     ))
 }
 
-/// Host name of the n-th node, from 1.
+/// Host name of the n-th node, counting from 1.
 pub(crate) fn node(number: u8) -> String {
     format!("h{number}")
 }
 
-/// The number in the host name `hn`. `None` for any other text.
+/// The number in a node's name, such as 3 for `h3`. `None` for any other text.
 pub(crate) fn number(node: &str) -> Option<u8> {
     let digits = node.strip_prefix('h')?;
     let number: u8 = digits.parse().ok()?;
@@ -57,7 +58,8 @@ pub(crate) fn state(cluster: &str, node: &str) -> String {
     format!("quorate-{cluster}-state-{node}")
 }
 
-/// The flag that selects this cluster in a command, after a space. Empty for the default cluster.
+/// The flag that selects this cluster in a command, with a leading space. Empty for the default
+/// cluster.
 pub(crate) fn flag(cluster: &str) -> String {
     if cluster == USUAL { String::new() } else { format!(" --name {cluster}") }
 }
@@ -77,7 +79,8 @@ pub(crate) fn no_node(cluster: &str, node: &str, there: &[String]) -> anyhow::Er
     Exit::error(Exit::ABSENT, text)
 }
 
-/// A small stable number for a name. The search for its subnet and ports starts there.
+/// Hashes a cluster name to one byte, which determines where the search for a free subnet and ports
+/// starts.
 pub(crate) fn hash(name: &str) -> u8 {
     use sha2::{Digest, Sha256};
     Sha256::digest(name.as_bytes())[0]

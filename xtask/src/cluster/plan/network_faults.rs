@@ -1,9 +1,10 @@
-//! Degraded networks without a cut: packet loss, delay and a low rate. Creates the labels and
-//! commands for them, and reads the results of probes.
+//! Faults that degrade a network: packet loss, delay and rate limits. This module creates the
+//! labels and commands for them, and reads the results of probes.
 //!
 //! Loss uses a separate packet filter table in the node's network. Delay and rate use `tc` queues
-//! on the node's interface, which is found by its subnet. If no queue can delay the packets, or
-//! only packets from some nodes are to be delayed, the filter passes them to `netshim`.
+//! on the node's interface, which is found by its subnet. The packet filter passes packets to
+//! `netshim` instead if the kernel lacks `netem`, or if only packets from some nodes are to be
+//! delayed.
 
 use std::time::Duration;
 
@@ -23,20 +24,20 @@ const SHIM: &str = "/usr/sbin/netshim";
 /// The filter's table for delayed packets. Loss has another table, so that both can change
 /// independently.
 const LATE: &str = "quorate-late";
-/// The line in a helper's output that asks for `netshim`.
+/// The line that [`script`] prints if `netshim` must be started to delay the packets.
 pub(crate) const BY_SHIM: &str = "by netshim";
 /// The output of `netshim` once it delays packets.
 pub(crate) const READY: &str = "ready";
 /// Number of bytes that a queue sends immediately before it starts to wait.
 const BURST: u32 = 16 * 1024;
-/// Maximum length of a slow queue in bytes, before it drops packets. That is several seconds of
-/// traffic.
+/// Maximum length of a rate-limited queue in bytes, enough for several seconds of traffic. A full
+/// queue drops packets.
 const HELD: u32 = 1_000_000;
 /// Number of probes for loss. With 10 % loss, 15 to 25 of them fail.
 const LOSS_PROBES: u32 = 200;
 /// Number of probes for delay.
 const DELAY_PROBES: u32 = 11;
-/// Approximate time of a probe for a rate, in milliseconds.
+/// Approximate duration of the probe that measures a rate limit, in milliseconds.
 const RATE_PROBE_MS: u32 = 300;
 /// Sizes of the headers and of the payload in each packet of a probe, in bytes.
 const PACKET: (u32, u32) = (34, 1480);
@@ -48,7 +49,7 @@ pub(crate) enum Kind {
     Loss(u32),
     /// Delay of answers in milliseconds, and its variation.
     Delay(u32, u32),
-    /// Maximum sending rate, in thousand bits per second.
+    /// Maximum sending rate, in kbit/s.
     Rate(u32),
 }
 
@@ -61,14 +62,14 @@ pub(crate) struct Wear {
     pub(crate) kind: Kind,
     /// The other nodes that the fault affects. Empty for all nodes.
     pub(crate) peers: Vec<u8>,
-    /// When it began, in seconds of Unix time.
+    /// When the fault began, in seconds of Unix time.
     pub(crate) since: u64,
-    /// When it ends. `None` if it lasts until it is healed.
+    /// When the fault ends. `None` if it lasts until it is healed.
     pub(crate) until: Option<u64>,
 }
 
 impl Kind {
-    /// Its name.
+    /// The name of this kind of fault.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Kind::Loss(_) => "loss",
@@ -77,7 +78,7 @@ impl Kind {
         }
     }
 
-    /// Its name with its amount.
+    /// Describes the fault and its strength, such as `loses 20 %`.
     pub(crate) fn words(self) -> String {
         match self {
             Kind::Loss(percent) => format!("loses {percent} %"),
@@ -100,22 +101,23 @@ impl Kind {
 }
 
 impl Wear {
-    /// Whether the fault is active at this time.
+    /// Whether the fault is active at the time `now`.
     pub(crate) fn holds(&self, now: u64) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 
-    /// Whether a node can have only one of the two faults.
+    /// Whether both faults have the same kind and node, so that one replaces the other.
     pub(crate) fn replaces(&self, other: &Wear) -> bool {
         self.volume("") == other.volume("")
     }
 
-    /// Name of the volume that records it. A node has one volume for each kind of fault.
+    /// Name of the volume that records the fault. A node has one volume for each kind of fault.
     pub(crate) fn volume(&self, cluster: &str) -> String {
         format!("quorate-{cluster}-{}-{}", self.kind.word(), names::node(self.node))
     }
 
-    /// The labels of that volume. Its owner is the owner of the cluster's network.
+    /// The labels of the volume that records the fault. The volume gets the same owner as the
+    /// cluster's network.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let amount = match self.kind {
@@ -182,9 +184,9 @@ pub(crate) fn recorded(ours: &Listed) -> Vec<Wear> {
     all
 }
 
-/// The script that gives a node's network exactly these faults. A helper runs it. The script ends
-/// with an error at the first fault that the kernel does not support. It prints a line if `netshim`
-/// has to make a delay.
+/// The script that applies a node's faults from `all` and removes its other faults. A helper
+/// container runs it. The script ends with an error at the first fault that the kernel does not
+/// support. It prints [`BY_SHIM`] if `netshim` is needed for a delay.
 pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     let [a, b, c] = place.subnet;
     let mut lines = vec![
@@ -214,8 +216,8 @@ pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     lines.join("; ")
 }
 
-/// The command for a queue with a low rate. If it concerns only some nodes, a parent queue sorts
-/// packets by address and sends all others at full speed.
+/// The command for a rate-limited queue. If the limit applies only to some peers, a parent queue
+/// sorts packets by address, and packets to other addresses leave at full speed.
 fn rate(kbit: u32, peers: &[u8], place: &Place) -> String {
     let slow = format!("tbf rate {kbit}kbit burst {BURST} limit {HELD}");
     if peers.is_empty() {
@@ -245,10 +247,10 @@ pub(crate) fn late(node: u8, all: &[Wear]) -> Option<&Wear> {
     all.iter().find(|wear| wear.node == node && matches!(wear.kind, Kind::Delay(..)))
 }
 
-/// The script that delays a node's packets if no queue of the kernel can. A helper runs it as long
-/// as the fault lasts. It delays packets from other nodes when they arrive, because a sender that
-/// sees its own packets wait sends fewer. After an error, the helper stays alive for 5 seconds, so
-/// that its output can be read.
+/// The script that delays a node's packets with `netshim`. A helper container runs it as long as
+/// the fault lasts. The script delays incoming packets, because holding back outgoing packets would
+/// make the sender slow down. After an error, the helper stays alive for 5 seconds, so that its
+/// output can be read.
 pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
     let Kind::Delay(ms, jitter) = wear.kind else { return None };
     let seconds = wear.until.map_or(0, |until| until.saturating_sub(now).max(1));
@@ -264,7 +266,7 @@ pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
 /// The command for a filter table that drops this percentage of the packets arriving from other
 /// nodes. Packets from outside the cluster are not affected.
 fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
-    // The filter rejects a probability of 100 %, so leave it out.
+    // The filter rejects a probability of 100 %, so omit the random condition in that case.
     let chance = match percent {
         100.. => String::new(),
         percent => format!("numgen random mod 100 < {percent} "),
@@ -276,7 +278,8 @@ fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     )
 }
 
-/// The script that ends a node's timed faults. A helper runs it. `None` if no fault has an end.
+/// The script that ends a node's timed faults. A helper container runs it. `None` if the node has
+/// no timed faults.
 pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<String> {
     let mut ends: Vec<u64> =
         all.iter().filter(|wear| wear.node == node).filter_map(|wear| wear.until).collect();
@@ -296,8 +299,8 @@ pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<S
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// The script that measures a fault with probes to this address. A helper runs it in the node's
-/// network.
+/// The script that measures a fault with probes to this address. A helper container runs it in the
+/// node's network.
 pub(crate) fn probe(kind: Kind, address: &str) -> String {
     match kind {
         Kind::Loss(_) => format!("ping -c {LOSS_PROBES} -i 0.005 -W 1 -q {address}"),
@@ -357,8 +360,8 @@ impl Shown {
         f64::from(wire - BURST) * 8.0 / self.mean_ms.max(0.001)
     }
 
-    /// Whether the result matches the requested fault, with a tolerance for chance and for the
-    /// machine.
+    /// Whether the result matches the requested fault, with a tolerance for random variation and
+    /// for a busy machine.
     pub(crate) fn fits(self, kind: Kind) -> bool {
         match kind {
             Kind::Loss(percent) => {
@@ -387,7 +390,7 @@ pub(crate) fn words(node: u8, all: &[Wear]) -> Option<String> {
     (!own.is_empty()).then(|| own.join("; "))
 }
 
-/// The end of a fault with this duration.
+/// The Unix time at which a fault ends if it starts `now`. `None` if it has no duration.
 pub(crate) fn until(now: u64, lasting: Option<Duration>) -> Option<u64> {
     lasting.map(|lasting| now + lasting.as_secs().max(1))
 }

@@ -1,4 +1,4 @@
-//! The containers, networks and volumes of a wanted cluster, with their addresses, ports and
+//! The containers, networks and volumes of a requested cluster, with their addresses, ports and
 //! commands.
 
 use sha2::{Digest, Sha256};
@@ -14,7 +14,7 @@ pub(crate) const CLIENT_PORT: u16 = 2379;
 /// Port on which each node's etcd talks to the others.
 pub(crate) const PEER_PORT: u16 = 2380;
 
-/// The agent in the nodes.
+/// Whether and how the nodes run an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Agent {
     /// `quorate run` is the main process of the container and uses TLS.
@@ -23,22 +23,22 @@ pub(crate) enum Agent {
     Insecure,
     /// `quorate run ... empty` with TLS. It has no graph file and follows deploys.
     Empty,
-    /// None. The node sleeps until a user starts an agent.
+    /// No agent runs. The node sleeps until a user starts an agent.
     Manual,
 }
 
-/// A wanted cluster.
+/// The settings of a requested cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Wanted {
-    /// Its name.
+    /// The name of the cluster.
     pub(crate) cluster: String,
-    /// How many nodes.
+    /// Number of nodes.
     pub(crate) nodes: u8,
     /// Number of voters.
     pub(crate) voters: u8,
-    /// The owner of the cluster.
+    /// Whether the cluster belongs to a user or is temporary.
     pub(crate) lease: Lease,
-    /// The agent in the nodes.
+    /// Whether and how the nodes run an agent.
     pub(crate) agent: Agent,
     /// Whether the network has no connection to the outside. In that case, ports cannot be
     /// published.
@@ -53,7 +53,7 @@ pub(crate) struct Wanted {
     pub(crate) site: Site,
     /// Tag of the image.
     pub(crate) image: String,
-    /// Key of the image.
+    /// The digest of the image's inputs.
     pub(crate) image_key: String,
 }
 
@@ -153,7 +153,8 @@ impl Wanted {
         (names::state(&self.cluster, &host), labels)
     }
 
-    /// The name and labels of the marker, a volume that is created last.
+    /// The name and labels of the marker, a volume that is created last to show that the cluster is
+    /// complete.
     pub(crate) fn marker(&self, owner: &Owner, now: u64) -> (String, Labels) {
         let mut labels = self.labels("marker", owner, now);
         labels.insert(labels::NODES.to_owned(), self.nodes.to_string());
@@ -221,7 +222,7 @@ impl Agent {
         matches!(self, Agent::Running | Agent::Empty)
     }
 
-    /// Its value in the label.
+    /// The text that is stored in the label.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Agent::Running => "running",

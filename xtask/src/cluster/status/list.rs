@@ -1,4 +1,4 @@
-//! `cluster status` and `ls`: lists the nodes of a cluster, and all clusters.
+//! `cluster status` lists the nodes of a cluster, and `cluster ls` lists all clusters.
 
 use std::io::{IsTerminal, Write as _};
 use std::process::ExitCode;

@@ -15,8 +15,8 @@ use crate::project::{STATE, STATUS};
 /// Time limit for the answer of an agent.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// Prints how many processes of a node were killed because memory ran out. Supports both versions
-/// of cgroups.
+/// The shell command that prints how many processes of a node were killed because memory ran out.
+/// Supports both versions of cgroups.
 const KILLED: &str = "cd /sys/fs/cgroup; \
     grep -h '^oom_kill ' memory.events memory/memory.oom_control 2>/dev/null; true";
 

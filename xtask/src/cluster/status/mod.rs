@@ -1,4 +1,4 @@
-//! The state of a cluster, combined from the engine's lists and the agents' answers.
+//! The state of a cluster, combined from the state of its containers and the agents' answers.
 
 pub(crate) mod list;
 pub(crate) mod look;
@@ -32,9 +32,9 @@ pub(crate) struct Node {
     pub(crate) managed: bool,
     /// Whether its agent was queried.
     pub(crate) asked: bool,
-    /// If it has ended: its exit code, and whether it ran out of memory.
+    /// If the container has exited: its exit code, and whether it ran out of memory.
     pub(crate) ended: Option<(i64, bool)>,
-    /// Whether the kernel has killed one of its processes since it started, because memory ran out.
+    /// Whether the OOM killer has killed a process in the node since the node started.
     pub(crate) starved: bool,
     /// The output of `quorate status --json`. Null if no agent answers.
     pub(crate) agent: Value,
@@ -65,22 +65,22 @@ impl Goal {
 /// A cluster as this machine sees it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct View {
-    /// Its name.
+    /// The name of the cluster.
     pub(crate) cluster: String,
-    /// Its nodes in order.
+    /// The nodes, sorted by number.
     pub(crate) nodes: Vec<Node>,
-    /// Number of voters that it was created with.
+    /// Number of voters that the cluster was created with.
     pub(crate) voters: usize,
     /// Address and published port of each node.
     pub(crate) addresses: Vec<(String, String)>,
     /// The active cuts.
     pub(crate) cuts: BTreeSet<Cut>,
-    /// The other active network faults.
+    /// The active packet losses, delays and rate limits.
     pub(crate) wears: Vec<Wear>,
 }
 
 impl View {
-    /// Reads the engine's lists. The agents' answers are added later.
+    /// Builds the view from the objects that the engine lists. The agents' answers are added later.
     pub(crate) fn new(cluster: &str, ours: &Listed, now: u64) -> View {
         let place = ours.place();
         let nodes: Vec<Node> = (ours.nodes().into_iter())
@@ -123,8 +123,7 @@ impl View {
         !self.nodes.is_empty() && voters && all
     }
 
-    /// Nodes that are voters but have not noticed it yet. Their own status contradicts the number
-    /// of voters.
+    /// Nodes that the cluster lists as voters, but whose own agents still report another role.
     fn behind(&self) -> Vec<&str> {
         let voters = self.voters_seen();
         let behind = |node: &&Node| {
@@ -151,8 +150,8 @@ impl View {
         format!("{} of {}", self.voting(), counted(self.target(), "voter"))
     }
 
-    /// The desired size, limited by the number of nodes. If no agent reports it, the number of
-    /// voters that the cluster was created with.
+    /// The desired size, limited by the number of nodes. If no agent reports a desired size, this
+    /// is the number of voters that the cluster was created with.
     fn wanted(&self) -> usize {
         self.desired().map_or(self.voters, |said| said.min(self.nodes.len()))
     }
@@ -317,12 +316,12 @@ impl Node {
         self.agent["cluster"]["leader"].as_str()
     }
 
-    /// Its role, as its agent reports it.
+    /// The node's role, as its agent reports it.
     pub(crate) fn role(&self) -> String {
         self.agent["role"].as_str().unwrap_or("-").to_owned()
     }
 
-    /// Its condition in one or two words.
+    /// The node's condition in one or two words.
     pub(crate) fn condition(&self) -> String {
         match self.state {
             State::Paused => return "paused".to_owned(),
@@ -356,7 +355,7 @@ impl Node {
         }
     }
 
-    /// Its condition, with the reason that its agent reports.
+    /// The node's condition, with the reason that its agent reports.
     fn account(&self) -> String {
         match self.agent["reason"].as_str() {
             Some(reason) if self.state == State::Running => {

@@ -23,7 +23,7 @@ const COLUMNS: [(&str, Constraint); 8] = [
 
 /// The data to show.
 pub(crate) struct Panel {
-    /// The cluster at the last update. `None` before the first one.
+    /// The cluster at the last update. `None` before the first update.
     pub(crate) view: Option<View>,
     /// Why the last update failed.
     pub(crate) trouble: Option<String>,
@@ -95,7 +95,7 @@ fn table(view: &View) -> Table<'static> {
         .column_spacing(1)
 }
 
-/// The cells of each node.
+/// The table row of each node.
 fn cells(view: &View) -> Vec<Vec<String>> {
     let table = view.table();
     let each = view.nodes.iter().zip(table.into_iter().skip(1));

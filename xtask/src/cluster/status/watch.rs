@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(800);
 /// Maximum number of buffered key presses. Nobody types fast enough to fill the buffer.
 const KEYS: usize = 16;
 
-/// The terminal in full-screen mode. Dropping this restores it.
+/// The terminal in full-screen mode. Dropping this value restores the previous mode.
 struct Screen {
     terminal: DefaultTerminal,
 }
@@ -37,8 +37,8 @@ impl Drop for Screen {
     }
 }
 
-/// Shows the status until the user quits. The exit code is that of the last status. `plain`
-/// disables colours.
+/// Shows the status until the user quits. The exit code tells whether the cluster was healthy at
+/// the last update. `plain` disables colours.
 ///
 /// # Errors
 /// The cluster does not exist at the start, or the terminal cannot be used.
@@ -61,7 +61,7 @@ pub(crate) async fn watch(engine: &Engine, cluster: &str, plain: bool) -> anyhow
                 Some(_) => {}
             },
             () = &mut next => {
-                // If the cluster is removed while it is watched, show that instead of ending.
+                // If the cluster is removed while it is watched, show the error and keep watching.
                 if let Err(failure) = refresh(engine, cluster, &mut panel).await {
                     panel.view = None;
                     panel.trouble = Some(format!("{failure:#}"));

@@ -33,8 +33,8 @@ impl Local {
         Ok(())
     }
 
-    /// A file or folder of a node as a tar archive. The paths in it start with the last part of
-    /// `path`.
+    /// A file or folder of a node as a tar archive. The paths in the archive start with the last
+    /// part of `path`.
     pub(crate) fn download(&self, id: &str, path: &str) -> Answer<Vec<u8>> {
         let node = self.node(id);
         node.made()?;
@@ -51,7 +51,7 @@ impl Local {
 }
 
 impl Node {
-    /// Creates the folders that a node's image contains.
+    /// Creates the folders and the empty graph file that a container would get from its image.
     pub(super) fn furnish(&self) -> Answer<()> {
         let (configuration, state) = (from_root(CONFIGURATION), from_root(STATE));
         for (folder, mode) in [(configuration, 0o755), (state, 0o700), ("tmp", 0o755)] {

@@ -13,8 +13,8 @@ use crate::engine::logs::line;
 use crate::engine::{Answer, LogLine, State};
 
 impl Local {
-    /// The log lines that are not older than `since`, in seconds of Unix time. With `follow`, it
-    /// continues until the node ends.
+    /// Streams the log lines written since the Unix time `since` (in seconds). With `follow`, the
+    /// stream continues until the node stops.
     pub(crate) fn logs(
         &self,
         id: &str,

@@ -2,9 +2,9 @@
 //!
 //! Containers, networks, volumes and images are files below one folder. They have the same names
 //! and labels as in a real engine, so that every command works on them. Each node has a folder as
-//! its disk. The agent's own folders are mapped into it. Any other absolute path in a command is a
-//! path of this machine. Nodes have no network of their own, so network faults are not possible.
-//! Memory and processor time cannot be limited.
+//! its disk. The agent's state and configuration directories are redirected into that folder. Any
+//! other absolute path in a command is a path of this machine. Nodes have no network of their own,
+//! so network faults are not possible. Memory and processor time cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -31,7 +31,7 @@ mod supervise;
 
 pub(crate) use supervise::supervise;
 
-/// The variable with the folder of all local clusters, for tests.
+/// The environment variable that overrides the folder of all local clusters. Tests use it.
 const ROOT: &str = "QUORATE_LOCAL";
 /// The port of each agent's etcd. No other program may use it at a node's address.
 const ETCD_PORT: u16 = 2379;
@@ -46,7 +46,7 @@ pub(crate) struct Local {
     root: PathBuf,
 }
 
-/// A node's record.
+/// The JSON record that describes a node.
 #[derive(Debug, Serialize, Deserialize)]
 struct Made {
     spec: ContainerSpec,
@@ -99,7 +99,7 @@ impl Local {
         Ok(Local { root })
     }
 
-    /// The engine's description of itself.
+    /// The version, architecture and kernel that the local engine reports.
     pub(crate) fn about(&self) -> About {
         let kernel = nix::sys::utsname::uname();
         let kernel = kernel.map(|u| u.release().to_string_lossy().into_owned());
@@ -112,7 +112,7 @@ impl Local {
         }
     }
 
-    /// The resources of this machine. None of them can be limited.
+    /// The resources of this machine. The local engine cannot limit how much of them a node uses.
     pub(crate) fn machine(&self) -> Machine {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -147,7 +147,7 @@ impl Local {
         Ok(all)
     }
 
-    /// Blocks of loopback addresses that clusters use.
+    /// Lists the networks. Each is a loopback subnet that a cluster has reserved.
     pub(crate) fn networks(&self) -> Answer<Vec<Network>> {
         let listed = self.all::<NetworkSpec>("networks")?.into_iter();
         Ok(listed
@@ -166,12 +166,13 @@ impl Local {
         Ok(listed.map(|(_, v)| Volume { name: v.name, labels: v.labels }).collect())
     }
 
-    /// Reserves a block of loopback addresses. Its id is the block.
+    /// Reserves a loopback subnet. Returns the network's id, which is derived from the subnet.
     pub(crate) fn create_network(&self, spec: &NetworkSpec) -> Answer<String> {
         let id = spec.subnet.replace('/', "-");
         let refused = |text: String| EngineError { trouble: Trouble::Refused, message: text };
         if let Some(base) = spec.subnet.strip_suffix("0/24") {
-            // If a server uses the first node's address, the block is taken, even without a record.
+            // If a server listens at the first node's address, the subnet is in use even if no
+            // cluster has reserved it.
             let address = format!("{base}11:{ETCD_PORT}");
             if TcpListener::bind(&address).is_err() {
                 return Err(refused(format!("{address} is in use")));
@@ -185,7 +186,7 @@ impl Local {
         }
     }
 
-    /// Creates a record with labels under a name.
+    /// Creates a volume, which is a JSON record with a name and labels.
     pub(crate) fn create_volume(&self, name: &str, labels: &Labels) -> Answer<()> {
         let marked = Marked { name: name.to_owned(), labels: labels.clone() };
         match create(&self.file("volumes", name), &marked) {
@@ -227,12 +228,12 @@ impl Local {
         gone(fs::remove_dir_all(&node.folder))
     }
 
-    /// Releases a block of addresses.
+    /// Releases a reserved loopback subnet.
     pub(crate) fn remove_network(&self, id: &str) -> Answer<()> {
         gone(fs::remove_file(self.file("networks", id)))
     }
 
-    /// Removes the record of a volume.
+    /// Removes the record and the content of a volume.
     pub(crate) fn remove_volume(&self, name: &str) -> Answer<()> {
         gone(fs::remove_file(self.file("volumes", name)))?;
         gone(fs::remove_dir_all(self.kept(name)))
@@ -256,8 +257,8 @@ impl Local {
         Ok(Some(i64::try_from(size).unwrap_or(i64::MAX)))
     }
 
-    /// Copies the programs for nodes with this tag. A rebuilt program therefore does not change
-    /// under existing nodes.
+    /// Stores copies of the programs as the image with this tag. Nodes run the copies, so
+    /// rebuilding a program does not affect existing nodes.
     pub(crate) fn store_image(
         &self,
         tag: &str,
@@ -278,7 +279,7 @@ impl Local {
         }
     }
 
-    /// All sets of programs.
+    /// Lists the images. A local image is a folder with copies of programs.
     pub(crate) fn images(&self) -> Answer<Vec<Image>> {
         let mut images = Vec::new();
         for name in names(&self.root.join("images"))? {
@@ -290,13 +291,13 @@ impl Local {
         Ok(images)
     }
 
-    /// When a set of programs was stored. These strings sort chronologically.
+    /// When an image was stored. These strings sort chronologically.
     pub(crate) fn image_tagged(&self, id: &str) -> Answer<String> {
         let stored = read::<Stored>(&self.root.join("images").join(id).join("image.json"))?;
         Ok(format!("{:020}", stored.map_or(0, |stored| stored.made)))
     }
 
-    /// Removes a set of programs.
+    /// Removes an image.
     pub(crate) fn remove_image(&self, tag: &str) -> Answer<bool> {
         gone(fs::remove_dir_all(self.image(tag))).map(|()| true)
     }
@@ -348,7 +349,7 @@ impl Node {
         read(&self.record())?.ok_or_else(missing)
     }
 
-    /// The folder with the programs that its agent runs.
+    /// The folder with the programs that the node runs.
     fn programs(&self, made: &Made) -> PathBuf {
         self.images.join(made.spec.image.rsplit([':', '/']).next().unwrap_or_default())
     }

@@ -15,8 +15,8 @@ use crate::paths;
 
 /// Time limit for a clean stop, as with a container engine.
 const SOFT: Duration = Duration::from_secs(10);
-/// Time between two checks whether processes have ended. The system reports the end of a process
-/// only to its parent, so this has to poll.
+/// How often to check whether processes have ended. The system reports the end of a process only to
+/// its parent, so polling is necessary.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// The exit code of a killed process.
 const KILLED: i64 = 137;
@@ -59,7 +59,7 @@ impl Local {
         Ok(())
     }
 
-    /// How a node has ended. `None` if it runs.
+    /// How a node has ended. `None` if it is still running.
     pub(crate) fn ended(&self, id: &str) -> Answer<Option<Ended>> {
         let node = self.node(id);
         node.made()?;

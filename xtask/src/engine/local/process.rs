@@ -16,9 +16,9 @@ pub(super) const MARK: &str = "QUORATE_LAB_NODE";
 /// The details of a process from `/proc`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// `R`, `S`, `T`, `Z` and so on.
+    /// The process state: `R`, `S`, `T`, `Z` and so on.
     pub(super) state: char,
-    /// Its parent.
+    /// The pid of the parent process.
     pub(super) parent: u32,
     /// The start time in clock ticks since boot. It distinguishes processes that had the same pid.
     pub(super) started: u64,
@@ -30,7 +30,8 @@ pub(super) fn look(pid: u32) -> Option<Seen> {
 }
 
 fn read(text: &str) -> Option<Seen> {
-    // The process name before the last parenthesis can contain anything.
+    // Start after the last parenthesis, because the process name before it can contain any
+    // character.
     let mut fields = text.rsplit_once(')')?.1.split_whitespace();
     let state = fields.next()?.chars().next()?;
     let parent = fields.next()?.parse().ok()?;

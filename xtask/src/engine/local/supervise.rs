@@ -18,12 +18,13 @@ use super::{Local, Node, process};
 
 /// The hidden command of `cargo xtask` that runs the supervisor.
 pub(crate) const VERB: &str = "run-node";
-/// Maximum number of waiting log lines. If the disk is slow, the node is slowed down.
+/// Maximum number of log lines that wait to be written. When the queue is full, the node's output
+/// blocks.
 const IN_FLIGHT: usize = 256;
 /// If a log grows beyond this size, it is rotated. One old log is kept, as for containers.
 const LOG_LIMIT: u64 = 5 << 20;
-/// Time limit for the last lines after the process has ended. It is needed because a remaining
-/// child process can keep the pipe open for ever.
+/// How long to wait for more output after the main process has ended. A limit is needed because a
+/// remaining child process can keep the pipe open for ever.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
 /// Runs a node's main process until it ends. `folder` is the node's folder.
@@ -101,7 +102,7 @@ pub(super) fn code(status: ExitStatus) -> i64 {
     status.code().or(status.signal().map(|signal| 128 + signal)).map_or(-1, i64::from)
 }
 
-/// Reads lines, which need not be valid UTF-8.
+/// Forwards each line from `from` to `to`. The lines need not be valid UTF-8.
 async fn pass_on(from: impl AsyncRead + Unpin, to: mpsc::Sender<String>) {
     let mut from = BufReader::new(from);
     let mut line = Vec::new();

@@ -1,8 +1,9 @@
 //! Converts cuts between nodes to labels and routes, and back.
 //!
 //! A cut is a route on the sending node that directs packets for the peer to the loopback device.
-//! The packets get no answer, as on a dead line. A blackhole route would fail at once, which no
-//! real network does. A packet filter would share its tables with the rules of the engine.
+//! The packets get no answer, as on a dead line. Blackhole routes are not used, because sending
+//! would fail at once, unlike in a real network. A packet filter is not used, because it would
+//! share its tables with the container engine's rules.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +16,14 @@ use super::{Listed, labels, names};
 use crate::engine::{Labels, Volume};
 use crate::paths::Exit;
 
-/// How a cut appears to its nodes.
+/// How a cut blocks the traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Mode {
     /// Packets are dropped: connections time out
     Drop,
     /// Connections fail immediately: no route to host
     Reject,
-    /// The network cable is unplugged: this machine does not reach the node either
+    /// The network cable is unplugged: not even this machine reaches the node
     Unplug,
 }
 
@@ -44,35 +45,36 @@ impl Mode {
     }
 }
 
-/// A node that cannot send to another one. For an unplugged node, `node` and `peer` are equal.
+/// A one-way network fault: `node` cannot send to `peer`. For an unplugged node, `node` and `peer`
+/// are equal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cut {
     /// Number of the node that sends.
     pub(crate) node: u8,
-    /// Number of the node that it does not reach.
+    /// Number of the node that the sender cannot reach.
     pub(crate) peer: u8,
     /// How the cut appears to the sender.
     pub(crate) mode: Mode,
-    /// When it began, in seconds of Unix time.
+    /// When the cut began, in seconds of Unix time.
     pub(crate) since: u64,
-    /// When it ends. `None` if it lasts until it is healed.
+    /// When the cut ends. `None` if it lasts until it is healed.
     pub(crate) until: Option<u64>,
 }
 
 impl Cut {
-    /// Whether the cut is active at this time.
+    /// Whether the cut is active at the time `now`.
     pub(crate) fn holds(&self, now: u64) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 
-    /// Name of the volume that records it.
+    /// Name of the volume that records the cut.
     pub(crate) fn volume(&self, cluster: &str) -> String {
         let (node, peer) = (names::node(self.node), names::node(self.peer));
         format!("quorate-{cluster}-cut-{node}-{peer}")
     }
 
-    /// The labels of that volume. Its owner is the owner of the cluster's network, so the volume is
-    /// removed with the cluster.
+    /// The labels of the volume that records the cut. The volume gets the same owner as the
+    /// cluster's network, so it is removed with the cluster.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let until = self.until.map(|until| until.to_string()).unwrap_or_default();
@@ -143,7 +145,7 @@ pub(crate) fn recorded(ours: &Listed) -> BTreeSet<Cut> {
     ours.volumes.iter().filter_map(Cut::read).collect()
 }
 
-/// The pairs of a cut between two groups: a sender, and a node that it cannot reach.
+/// Lists the (sender, receiver) pairs that must be blocked to separate two groups of nodes.
 ///
 /// # Errors
 /// A node is on both sides, or a side is empty.
@@ -199,7 +201,7 @@ pub(crate) fn bridge(over: u8, nodes: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<u8>
 /// The nodes to unplug for a cut.
 ///
 /// # Errors
-/// Unplugging them would cut more connections than requested.
+/// Unplugging the nodes would cut more connections than requested.
 pub(crate) fn alone(
     pairs: &[(u8, u8)],
     sides: &[(Vec<u8>, Vec<u8>)],
@@ -227,8 +229,8 @@ pub(crate) fn parts(node: u8, peer: u8, cuts: &BTreeSet<Cut>) -> bool {
     node != peer && cuts.iter().any(|cut| ends.contains(&(cut.node, cut.peer)))
 }
 
-/// The script that gives a node's network exactly these cuts, and then prints its routes. A helper
-/// runs it.
+/// The script that applies a node's cuts from `cuts`, removes its other cuts, and prints its
+/// routes. A helper container runs the script.
 pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     let mut lines = vec![removal(
         (1..=names::MOST_NODES)
@@ -248,8 +250,8 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     lines.join("; ")
 }
 
-/// The script that ends a node's timed cuts. A helper runs it. `None` if no cut of the node has an
-/// end.
+/// The script that ends a node's timed cuts. A helper container runs it. `None` if the node has no
+/// timed cuts.
 pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> Option<String> {
     let mut timed: Vec<(u64, u8)> = (cuts.iter())
         .filter(|cut| cut.node == node)
@@ -278,7 +280,7 @@ fn removal(peers: impl Iterator<Item = u8>, place: &Place) -> String {
     )
 }
 
-/// The cuts that a node's routes show.
+/// Reads a node's cuts from the output of `ip route`.
 pub(crate) fn routed(lines: &[String], place: &Place) -> BTreeSet<(u8, Mode)> {
     let peer =
         |address: &str| (1..=names::MOST_NODES).find(|number| place.address(*number) == address);
