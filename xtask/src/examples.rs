@@ -125,7 +125,7 @@ mod tests {
             ],
             "h4 joins later"
         );
-        assert_eq!(described("etcd1").unwrap().files.len(), 5, "it looks at the cluster first");
+        assert_eq!(described("etcd1").unwrap().files.len(), 5, "its files follow a command");
         let alone = described("standalone").unwrap();
         assert_eq!((alone.nodes, alone.agent), (1, Agent::Manual));
         let wrong = described("nowhere").unwrap_err().to_string();

@@ -120,7 +120,7 @@ where
                 );
                 std::process::exit(code.into());
             }
-            eprintln!("stopping, and removing what this run created");
+            eprintln!("stopping, and undoing the changes of this command");
             sender.send_replace(code);
         }
     })

@@ -212,7 +212,7 @@ fn plan(chosen: &[&Kind], some: bool) -> String {
         false => format!(
             "Building and running all tests: {names}.\nOn 2 processors the first build takes about \
              10 minutes, and the tests take about 10. `cargo xtask test --help` shows how to run \
-             less."
+             fewer tests."
         ),
     }
 }
@@ -270,7 +270,7 @@ fn run_kind(kind: &Kind, means: &TestEnvironment, output: &mut Output) -> anyhow
         if !status.success() {
             row.note = status.to_string();
         } else if !again.is_empty() {
-            row.note = format!("at a second try: {}", again.join(", "));
+            row.note = format!("passed at a second try: {}", again.join(", "));
         }
     }
     Ok(rows)
@@ -338,7 +338,7 @@ fn follow(
         command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
     let stdout = child.stdout.take().context("the child's output is not a pipe")?;
     for line in BufReader::new(stdout).lines() {
-        let line = line.context("cannot read what the tests print")?;
+        let line = line.context("cannot read the output of the tests")?;
         output.line(&line);
         tally.line(&line);
     }

@@ -164,8 +164,8 @@ fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
             String::from_utf8_lossy(&output.stderr).trim()
         );
     }
-    let metadata: Metadata =
-        serde_json::from_slice(&output.stdout).context("cannot read what cargo metadata says")?;
+    let metadata: Metadata = serde_json::from_slice(&output.stdout)
+        .context("cannot read the output of cargo metadata")?;
     let path = root.join(packages::PERMISSIONS);
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;

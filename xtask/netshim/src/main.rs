@@ -42,7 +42,7 @@ struct Options {
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let Some(asked) = parse_arguments(&words) else {
-        eprintln!("netshim: wanted are TABLE CHAIN MS JITTER SECONDS, not `{}`", words.join(" "));
+        eprintln!("netshim: expected TABLE CHAIN MS JITTER SECONDS, got `{}`", words.join(" "));
         return ExitCode::from(2);
     };
     match run(&asked) {

@@ -311,9 +311,9 @@ pub(crate) struct Logs {
 }
 
 #[derive(clap::Args)]
-#[command(
-    after_help = "Exits with the exit code of the command, or with 6 after a timeout. With several nodes, exits with 1 if the command failed on all nodes, and with 8 if it failed on some."
-)]
+#[command(after_help = "Exits with the exit code of the command, or with 6 after a timeout. With \
+                  several nodes, exits with 1 if the command failed on all nodes, and with 8 \
+                  if it failed on some.")]
 pub(crate) struct Exec {
     /// The node; separate several with commas
     #[arg(required_unless_present = "all")]

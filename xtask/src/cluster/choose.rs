@@ -76,7 +76,8 @@ pub(super) async fn one(choice: Choice, cluster: &str, makes: bool) -> anyhow::R
 pub(super) fn warn() {
     eprintln!(
         "notice: the nodes are plain processes on this machine (--engine local): their graphs \
-         change files of this machine, limits have no effect, and network faults are not possible"
+         change files of this machine, --memory and --cpus have no effect, and network faults \
+         are not possible"
     );
 }
 

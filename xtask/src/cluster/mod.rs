@@ -293,7 +293,7 @@ async fn bring_up(
         nodes::example::put(engine, &global.name, up.described.as_ref(), ui).await?;
         if up.described.is_some() {
             let down = format!("cargo xtask cluster{} down", plan::names::flag(&global.name));
-            ui.line("kept", &format!("all other data of the nodes; to start without it: {down}"));
+            ui.line("kept", &format!("the nodes' other data; to start fresh, first run: {down}"));
         }
         return Ok(ExitCode::SUCCESS);
     }

@@ -62,9 +62,9 @@ impl Engine {
                 let shown = output.map(|piece| Ok(piece?.into_bytes().to_vec()));
                 Ok(Terminal { exec, shown: Box::pin(shown), typed: input })
             }
-            StartExecResults::Detached => {
-                Err(EngineError::other("the engine detached the command"))
-            }
+            StartExecResults::Detached => Err(EngineError::other(
+                "cannot attach to the command: the container engine ran it in the background",
+            )),
         }
     }
 
@@ -88,7 +88,8 @@ impl Engine {
             Backend::Local(_) => return Err(no_terminal()),
         };
         let seen = docker.inspect_exec(exec).await?;
-        seen.exit_code.ok_or_else(|| EngineError::other("the engine gave no exit code"))
+        seen.exit_code
+            .ok_or_else(|| EngineError::other("the container engine reported no exit code"))
     }
 
     /// Runs a command in a running container. Returns its exit code and its output. The engine may
@@ -116,16 +117,19 @@ impl Engine {
                 }
             }
             StartExecResults::Detached => {
-                return Err(EngineError::other("the engine detached the command"));
+                return Err(EngineError::other(
+                    "cannot attach to the command: the container engine ran it in the background",
+                ));
             }
         }
         let seen = docker.inspect_exec(&made.id).await?;
-        let code =
-            seen.exit_code.ok_or_else(|| EngineError::other("the engine gave no exit code"))?;
+        let code = seen
+            .exit_code
+            .ok_or_else(|| EngineError::other("the container engine reported no exit code"))?;
         Ok((code, bytes))
     }
 }
 
 fn no_terminal() -> EngineError {
-    EngineError::other("a plain process has the terminal that it was started on")
+    EngineError::other("cannot create a terminal for a node that is a plain process")
 }

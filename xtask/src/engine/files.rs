@@ -25,7 +25,7 @@ impl Engine {
             Backend::Local(local) => return local.upload(id, folder, entries),
         };
         let archive = archive(entries)
-            .map_err(|e| EngineError::other(format!("the upload's archive: {e}")))?;
+            .map_err(|e| EngineError::other(format!("cannot pack the files to upload: {e}")))?;
         let options = query::UploadToContainerOptionsBuilder::new().path(folder).build();
         Ok(docker
             .upload_to_container(id, Some(options), bollard::body_full(archive.into()))

@@ -18,7 +18,9 @@ impl Engine {
         programs: &BTreeMap<&'static str, PathBuf>,
     ) -> Answer<()> {
         match &self.backend {
-            Backend::Docker(_) => Err(EngineError::other("an engine loads images, not programs")),
+            Backend::Docker(_) => {
+                Err(EngineError::other("only the local engine can store programs"))
+            }
             Backend::Local(local) => local.store_image(tag, labels, programs),
         }
     }
@@ -105,5 +107,5 @@ impl Engine {
 }
 
 fn unpacked() -> EngineError {
-    EngineError::other("nodes that are plain processes have programs, not an image")
+    EngineError::other("the local engine cannot load or tag container images")
 }

@@ -222,7 +222,7 @@ impl Engine {
             return gone(docker.remove_network(id).await);
         }
         let names = inside.join(" and ");
-        let message = format!("{refused} ({names}; remove it, or disconnect it from the network)");
+        let message = format!("{refused} ({names}; remove or disconnect these containers)");
         Err(EngineError { message, ..refused })
     }
 

@@ -183,8 +183,7 @@ impl Libraries {
                     Exit::MISSING,
                     format!(
                         "{} needs the library {name}, which is not on this machine. \
-                         Install it, or give a static \
-                         program.",
+                         Install it, or use a statically linked program.",
                         user.display()
                     ),
                 ));
@@ -302,7 +301,7 @@ mod tests {
         for entry in taken.values() {
             let Entry::Link(to) = entry else { continue };
             let to = taken.get(to.trim_start_matches('/'));
-            assert!(matches!(to, Some(Entry::File(..))), "a link leads to what was taken");
+            assert!(matches!(to, Some(Entry::File(..))), "a link must point to an included file");
         }
     }
 

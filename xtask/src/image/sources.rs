@@ -132,7 +132,7 @@ fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     let able = ["sh", "timeout", "mkdir", "mv", "sleep"];
     if needs.loader.is_some() || !able.iter().all(|name| applets.iter().any(|a| a == name)) {
         return Err(format!(
-            "{} is not a static busybox with {}; Debian's busybox-static is one.",
+            "{} is not a static busybox with {}; install Debian's busybox-static.",
             path.display(),
             able.join(", ")
         ));

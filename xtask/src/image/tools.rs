@@ -26,7 +26,7 @@ pub(crate) async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String>
     let busybox = sources::find(&given, &arch)?.busybox;
     let busybox = match busybox {
         Some(busybox) => busybox,
-        None => return Err(sources::missing_program("busybox", &arch, "it is not on the path")),
+        None => return Err(sources::missing_program("busybox", &arch, "it is not in PATH")),
     };
     let mut programs = vec![
         (program("nft", "nftables")?, "usr/sbin/nft"),

@@ -29,7 +29,8 @@ pub(super) fn build(
 ) -> anyhow::Result<PathBuf> {
     let control = tree.join("DEBIAN");
     fs::create_dir_all(&control)?;
-    let c_library = image::c_library(&fs::read(agent)?).context("the agent names no C library")?;
+    let c_library = image::c_library(&fs::read(agent)?)
+        .context("cannot find out which glibc version the agent needs")?;
     let arch = image::arch();
     fs::write(control.join("control"), fields(version, arch, &c_library, size(tree)?))?;
     fs::write(control.join("conffiles"), CONFIGURATION)?;

@@ -93,10 +93,10 @@ pub(super) fn build() -> anyhow::Result<Built> {
     cargo.arg("--message-format=json-render-diagnostics");
     cargo.current_dir(paths::root()).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = cargo.spawn().context("cannot start cargo")?;
-    let messages = child.stdout.take().context("what cargo prints is not a pipe")?;
+    let messages = child.stdout.take().context("cannot capture the output of cargo")?;
     let mut built = Built::new();
     for message in BufReader::new(messages).lines() {
-        built.extend(of_message(&message.context("cannot read what cargo prints")?));
+        built.extend(of_message(&message.context("cannot read the output of cargo")?));
     }
     let status = child.wait().context("cannot wait for cargo")?;
     ensure!(status.success(), "the tests do not compile");

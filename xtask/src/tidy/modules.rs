@@ -122,8 +122,7 @@ pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
             }
         }
         found.extend(circle(rows).map(|names| {
-            let message =
-                format!("these modules may use each other in a circle: {}", names.join(", "));
+            let message = format!("these modules form a dependency cycle: {}", names.join(", "));
             Finding::new(PAGE, rows[&names[0]].line, message)
         }));
     }
@@ -169,7 +168,7 @@ pub(super) fn check_uses(tables: &Tables, source: &Source) -> Vec<Finding> {
             if !permitted {
                 let library = &named.parts[0];
                 let names = owners.iter().cloned().collect::<Vec<_>>().join(", ");
-                let message = format!("only {names} may name the library `{library}` ({PAGE})");
+                let message = format!("only {names} may use the library `{library}` ({PAGE})");
                 found.insert(Finding::new(&source.path, named.line, message));
             }
         }
@@ -271,9 +270,6 @@ mod tests {
             "## Modules: `src/`\n| `a` | x | `b` | - |\n| `b` | x | `a` | - |\n| `c` | x | - | - |";
         let sources = ["src/a.rs", "src/b.rs", "src/c.rs"].map(|path| source(path, ""));
         let found = messages(check_page(&read(page), &sources));
-        assert_eq!(
-            found,
-            ["ARCHITECTURE.md:2: these modules may use each other in a circle: a, b"]
-        );
+        assert_eq!(found, ["ARCHITECTURE.md:2: these modules form a dependency cycle: a, b"]);
     }
 }

@@ -39,7 +39,10 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
         let forbidden = BEGINNINGS.iter().any(|words| parts.starts_with(words))
             || ENDS.iter().any(|words| parts.ends_with(words));
         if forbidden {
-            let message = format!("a pure module names `{}`; pass the value in", parts.join("::"));
+            let message = format!(
+                "a pure module must not use `{}`; let the caller pass the value in",
+                parts.join("::")
+            );
             found.push(Finding::new(&source.path, named.line, message));
         }
     }
@@ -47,7 +50,11 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
     asyncs.visit_file(&source.tree);
     let lines = asyncs.lines.into_iter().filter(|line| !source.in_test(*line));
     found.extend(lines.map(|line| {
-        Finding::new(&source.path, line, "a pure module is async; move the waiting to a shell")
+        Finding::new(
+            &source.path,
+            line,
+            "a pure module must not be async; move this code to a module that does I/O",
+        )
     }));
     found
 }

@@ -51,7 +51,8 @@ impl Visit<'_> for Habits<'_> {
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         if attribute.path().is_ident("ignore") {
-            let message = "a test that never runs; delete it or make it quick";
+            let message =
+                "a test that never runs; delete it, or make it fast and remove `#[ignore]`";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
     }
@@ -69,7 +70,7 @@ pub(super) fn check_machine_paths(path: &str, text: &str, here: &[String]) -> Ve
                 // Match only at the start of a path: `/srv/work` does not match `/work`.
                 let begins = !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '.');
                 if begins {
-                    let message = format!("names a path of one machine: `{word}`");
+                    let message = format!("contains a machine-specific path: `{word}`");
                     found.push(Finding::new(path, index + 1, message));
                 }
             }

@@ -131,7 +131,10 @@ pub(crate) async fn put(
     let Some((folder, name)) =
         path.strip_prefix('/').map(|_| path.rsplit_once('/').unwrap_or(("", path)))
     else {
-        return Err(Exit::error(2, format!("{path} is not an absolute path of the node")));
+        return Err(Exit::error(
+            2,
+            format!("{path} is not an absolute path; paths in a node start with /"),
+        ));
     };
     let folder = if folder.is_empty() { "/" } else { folder };
     if name.is_empty() {

@@ -96,7 +96,10 @@ pub(crate) async fn deploy(
     let nodes = find::nodes(engine, &global.name, &[]).await?;
     let Some((host, node)) = nodes.iter().find(|(_, node)| node.state == State::Running) else {
         let start = format!("cargo xtask cluster{} start --all", names::flag(&global.name));
-        return Err(Exit::error(Exit::CONFLICT, format!("no node runs; start them: {start}")));
+        return Err(Exit::error(
+            Exit::CONFLICT,
+            format!("no node is running; start the nodes: {start}"),
+        ));
     };
     stop.hold();
     let phase = ui.phase("deploy", 0);

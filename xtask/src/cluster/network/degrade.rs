@@ -81,7 +81,7 @@ pub(crate) async fn worsen(
         let seconds = start.elapsed().as_secs_f64();
         match seen {
             Some(seen) => ui.line("checked", &format!("{}  {seconds:.1} s", seen.words(kind))),
-            None => ui.line("unchecked", "no other node is running to test it with"),
+            None => ui.line("unchecked", "no other node is available to measure the fault"),
         }
         done.push(new.json("in force"));
     }

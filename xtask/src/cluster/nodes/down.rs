@@ -86,7 +86,7 @@ async fn one(
     let seconds = start.elapsed().as_secs_f64();
     ui.line("removed", &format!("{name}: {}  {seconds:.1} s", removed.text()));
     if kept > 0 {
-        let text = "with the data of the nodes. up --persist uses it again, down --volumes removes";
+        let text = "with the nodes' data; `up --persist` reuses it, `down --volumes` removes";
         ui.line("kept", &format!("{}, {text} it", counted(kept, "volume")));
     }
     Ok(true)

@@ -278,8 +278,8 @@ async fn leave(engine: &Engine, host: &str, container: &Container) -> anyhow::Re
         Ok(done) => Ok(done?),
         Err(_) => {
             let text = format!(
-                "{host} did not leave within {} s. Why: cargo xtask cluster logs --node {host}. \
-                 Add --force to remove it anyway.",
+                "{host} did not leave within {} s. See its log: cargo xtask cluster logs --node \
+                 {host}. Add --force to remove it anyway.",
                 LEAVE.as_secs()
             );
             Err(Exit::error(Exit::TIMED_OUT, text))

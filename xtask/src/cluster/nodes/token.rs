@@ -36,7 +36,7 @@ pub(crate) async fn from(
     let words = [AGENT_PATH, "cluster", "token", "--prefix", STATE, "--ttl", GOOD, "--uses", &uses];
     let argv: Vec<String> = words.map(str::to_owned).to_vec();
     let begun = Instant::now();
-    let mut last = String::from("none of them runs");
+    let mut last = String::from("no node is running");
     while begun.elapsed() < FOUNDING {
         for node in &nodes {
             let request = ExecRequest { argv: argv.clone(), env: Vec::new() };
@@ -49,6 +49,6 @@ pub(crate) async fn from(
         }
         sleep(ASK_EVERY).await;
     }
-    let text = format!("no node can create a join token for the others: {last}");
+    let text = format!("no node can create a join token for the new nodes: {last}");
     Err(Exit::error(Exit::TIMED_OUT, text))
 }

@@ -506,8 +506,8 @@ fn seeds(number: u8, place: &Place, steps: &[Step], ours: &Listed) -> Vec<String
 fn no_ports(site: &Site) -> anyhow::Error {
     let text = match site.ports {
         Some(ports) => format!(
-            "a port of a node is in use; node n gets port {ports} plus n. Choose another \
-             --publish-base, or leave it out."
+            "a port that a node needs is already in use; node n gets port {ports} plus n. Choose \
+             another --publish-base, or leave it out."
         ),
         None => "no block of 32 free ports between 24000 and 32191 is left".to_owned(),
     };

@@ -147,7 +147,7 @@ fn same(files: &[(PathBuf, String)], read: &dyn Fn(&Path) -> Option<String>) -> 
         return Ok(());
     }
     let list = drifted.join(", ");
-    let text = format!("{list}: out of date. Write them again: cargo xtask cluster compose");
+    let text = format!("{list}: out of date. To regenerate, run: cargo xtask cluster compose");
     Err(Exit::error(Exit::FAILED, text))
 }
 
@@ -332,7 +332,7 @@ mod tests {
         let files = [(paths::root().join("compose/3-node.yaml"), text.clone())];
         assert!(same(&files, &|_| Some(text.clone())).is_ok());
         let said =
-            "compose/3-node.yaml: out of date. Write them again: cargo xtask cluster compose";
+            "compose/3-node.yaml: out of date. To regenerate, run: cargo xtask cluster compose";
         for at in [0, text.len() / 2, text.len() - 1] {
             let mut changed = text.clone().into_bytes();
             changed[at] ^= 1;

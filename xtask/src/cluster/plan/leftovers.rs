@@ -114,7 +114,7 @@ mod tests {
         let (name, labels) = wanted.state(1, &PLACE, &owner(), 0);
         listed.volumes.push(Volume { name, labels });
         let seen = leftovers(&listed, 9999, HOUR, &|_| Owned::Dead);
-        assert_eq!(seen, ["demo"], "the unfinished network goes");
+        assert_eq!(seen, ["demo"], "the network of the unfinished cluster is a leftover");
         listed.networks.clear();
         assert!(leftovers(&listed, 9999, HOUR, &|_| Owned::Dead).is_empty());
         assert_eq!(listed.of("demo").stored(), (vec!["h1".to_owned()], Some(PLACE)));

@@ -70,13 +70,15 @@ impl Measure {
                 None => {
                     let (first, last) = (range.start(), range.end());
                     let units = self.units()[0].0;
-                    return refuse(format!("`{word}` is not from {first} to {last} {units}"));
+                    return refuse(format!(
+                        "`{word}` must be in the range {first} to {last} {units}"
+                    ));
                 }
             },
             ([], None) => {
-                return refuse(format!("say how much, with {flag_name} or after the node"));
+                return refuse(format!("give the amount with {flag_name} or after the node"));
             }
-            _ => return refuse("say how much only once".to_owned()),
+            _ => return refuse("give the amount only once".to_owned()),
         };
         Ok((nodes.into_iter().cloned().collect(), value))
     }
@@ -109,11 +111,11 @@ mod tests {
     #[test]
     fn invalid_fault_strength_is_rejected_with_an_example() {
         for (measure, words, flag, wanted) in [
-            (Measure::Loss, "h3 200%", None, "`200%` is not from 1 to 100 %"),
-            (Measure::Loss, "h3 20ms", None, "`20ms` is not from 1 to 100 %"),
-            (Measure::Delay, "h2", None, "say how much, with --ms or after the node"),
-            (Measure::Delay, "h2 50ms 60ms", None, "say how much only once"),
-            (Measure::Delay, "h2 50ms", Some(60), "say how much only once"),
+            (Measure::Loss, "h3 200%", None, "`200%` must be in the range 1 to 100 %"),
+            (Measure::Loss, "h3 20ms", None, "`20ms` must be in the range 1 to 100 %"),
+            (Measure::Delay, "h2", None, "give the amount with --ms or after the node"),
+            (Measure::Delay, "h2 50ms 60ms", None, "give the amount only once"),
+            (Measure::Delay, "h2 50ms", Some(60), "give the amount only once"),
             (Measure::Rate, "500kbit", None, "name a node"),
         ] {
             let why = take(measure, words, flag).expect_err(words);

@@ -287,7 +287,7 @@ fn differences(wanted: &Wanted, ours: &Listed) -> Vec<String> {
         .filter(|(_, _, c)| labels::get(&c.labels, labels::IMAGE_KEY) != wanted.image_key)
         .map(|(_, node, _)| node.as_str())
         .collect();
-    differs.extend(list(image, "another image"));
+    differs.extend(list(image, "created from a different image"));
     let spec = kept()
         .filter(|(n, _, _)| *n <= wanted.nodes)
         .filter(|(n, _, c)| labels::get(&c.labels, labels::SPEC) != wanted.node_digest(*n, &place))
@@ -295,7 +295,7 @@ fn differences(wanted: &Wanted, ours: &Listed) -> Vec<String> {
     let follows = |agent| agent == Agent::Empty && wanted.agent != Agent::Empty;
     let (follow, other): (Vec<_>, Vec<_>) = spec.partition(|(_, agent)| follows(*agent));
     let follow = follow.into_iter().map(|(node, _)| node).collect();
-    differs.extend(list(follow, "no graph file; add --deploy DIR to use them"));
+    differs.extend(list(follow, "started with --deploy; add --deploy DIR to reuse these nodes"));
     let other = other.into_iter().map(|(node, _)| node).collect();
     differs.extend(list(other, "made with other options"));
     differs

@@ -346,7 +346,7 @@ impl Shown {
             Kind::Delay(..) => format!("answers took {:.1} ms", self.mean_ms),
             Kind::Rate(_) => match self.back {
                 0 => "no probe came back".to_owned(),
-                _ => format!("it sent {:.0} kbit/s", self.kbit(kind)),
+                _ => format!("the node sent {:.0} kbit/s", self.kbit(kind)),
             },
         }
     }
@@ -501,8 +501,8 @@ mod tests {
             (Kind::Loss(1), 200, 198, 0.2, true, "2 of 200 probe packets were lost"),
             (Kind::Delay(50, 0), 11, 11, 50.4, true, "answers took 50.4 ms"),
             (Kind::Delay(50, 0), 11, 11, 0.2, false, "answers took 0.2 ms"),
-            (Kind::Rate(512), 2, 2, 316.0, true, "it sent 508 kbit/s"),
-            (Kind::Rate(512), 2, 2, 0.4, false, "it sent 401160 kbit/s"),
+            (Kind::Rate(512), 2, 2, 316.0, true, "the node sent 508 kbit/s"),
+            (Kind::Rate(512), 2, 2, 0.4, false, "the node sent 401160 kbit/s"),
             (Kind::Rate(512), 2, 0, 0.0, false, "no probe came back"),
         ] {
             let seen = shown(&printed(sent, back, mean)).unwrap();

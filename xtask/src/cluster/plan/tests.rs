@@ -96,7 +96,7 @@ fn different_cluster_is_kept_and_its_differences_named() {
     let no_network = Listed { networks: vec![], ..made(&wanted(2)) };
     for (asked, listed, what) in [
         (Wanted { voters: 3, ..wanted(2) }, made(&wanted(3)), vec!["it also has h3"]),
-        (wanted(2), made(&key), vec!["h1, h2: another image"]),
+        (wanted(2), made(&key), vec!["h1, h2: created from a different image"]),
         (
             Wanted { memory: 1, ..wanted(2) },
             made(&wanted(2)),
@@ -110,7 +110,7 @@ fn different_cluster_is_kept_and_its_differences_named() {
         (
             wanted(2),
             made(&Wanted { agent: Agent::Empty, ..wanted(2) }),
-            vec!["h1, h2: no graph file; add --deploy DIR to use them"],
+            vec!["h1, h2: started with --deploy; add --deploy DIR to reuse these nodes"],
         ),
         (wanted(2), no_network, vec!["its network is missing"]),
     ] {

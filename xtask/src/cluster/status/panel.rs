@@ -68,7 +68,7 @@ fn head(cluster: &str, panel: &Panel) -> Vec<Line<'static>> {
     let time = Span::from(format!("  {}", panel.at)).dim();
     let (word, colour) = match (&panel.trouble, &panel.view) {
         (Some(trouble), _) => (trouble.clone(), Color::Red),
-        (None, None) => ("looking".to_owned(), Color::Yellow),
+        (None, None) => ("loading".to_owned(), Color::Yellow),
         (None, Some(view)) => match view.missing() {
             None => ("healthy".to_owned(), Color::Green),
             Some(missing) => (format!("degraded: {missing}"), Color::Yellow),
@@ -240,7 +240,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }
-        assert!(!text.contains("file[a]"), "what is well needs no line\n{text}");
+        assert!(!text.contains("file[a]"), "a resource that is ok must not be listed\n{text}");
     }
 
     #[test]

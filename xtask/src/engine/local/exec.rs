@@ -18,8 +18,14 @@ impl Local {
         let mut command = self.node(id).command(&request)?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        let out = child.stdout.take().ok_or_else(|| EngineError::other("no output"))?;
-        let err = child.stderr.take().ok_or_else(|| EngineError::other("no output"))?;
+        let out = child
+            .stdout
+            .take()
+            .ok_or_else(|| EngineError::other("cannot capture the command's output"))?;
+        let err = child
+            .stderr
+            .take()
+            .ok_or_else(|| EngineError::other("cannot capture the command's output"))?;
         let (mut out, err, status) = tokio::try_join!(all(out), all(err), child.wait())?;
         out.extend(err);
         Ok((code(status), out))
@@ -39,7 +45,7 @@ impl Node {
         let words: Vec<String> =
             request.argv.iter().map(|word| self.mapped(word, &programs)).collect();
         let Some((program, arguments)) = words.split_first() else {
-            return Err(EngineError::other("there is no command"));
+            return Err(EngineError::other("no command was given"));
         };
         let mut command = Command::new(program);
         scrub(&mut command);

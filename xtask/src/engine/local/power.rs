@@ -95,9 +95,9 @@ impl Node {
             return Ok(());
         }
         let word = match state {
-            State::Running => "it runs",
-            State::Paused => "it is paused",
-            _ => "it does not run",
+            State::Running => "the node is running",
+            State::Paused => "the node is paused",
+            _ => "the node is not running",
         };
         Err(EngineError { trouble: Trouble::Conflict, message: word.to_owned() })
     }
@@ -115,7 +115,8 @@ impl Node {
         command.env(process::MARK, &self.folder);
         let child = command.spawn()?;
         let seen = child.id().and_then(|pid| Some((pid, process::look(pid)?.started)));
-        let seen = seen.ok_or_else(|| EngineError::other("it ended at once"))?;
+        let seen =
+            seen.ok_or_else(|| EngineError::other("the node exited right after its start"))?;
         let text = serde_json::to_vec(&seen).map_err(|e| EngineError::other(e.to_string()))?;
         Ok(fs::write(self.folder.join("pid"), text)?)
     }

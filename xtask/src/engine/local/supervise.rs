@@ -47,7 +47,7 @@ async fn run(node: Node) -> anyhow::Result<()> {
     let mut child = match start(&node) {
         Ok(child) => child,
         Err(failure) => {
-            log.line(&format!("it cannot be started: {failure:#}"))?;
+            log.line(&format!("cannot start the node's main process: {failure:#}"))?;
             return Ok(fs::write(node.folder.join("exit"), "127")?);
         }
     };

@@ -171,7 +171,7 @@ pub(crate) fn between(one: &[u8], other: &[u8], one_way: bool) -> anyhow::Result
 /// There are fewer than four nodes. All of them would be neighbours.
 pub(crate) fn ring(nodes: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     if nodes.len() < 4 {
-        let text = "a ring needs at least 4 nodes: with fewer each is the neighbour of all others";
+        let text = "a ring needs at least 4 nodes: with fewer, all nodes are neighbours";
         return Err(Exit::error(Exit::USAGE, text));
     }
     let last = nodes.len() - 1;

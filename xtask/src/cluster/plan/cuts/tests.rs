@@ -127,7 +127,7 @@ fn node_keeps_only_the_routes_of_its_cuts() {
     assert!(script.ends_with("; ip route"), "{script}");
     let removed = script.split(';').next().unwrap_or_default();
     assert!(!removed.contains("10.91.12.12") && !removed.contains("10.91.12.13"), "{removed}");
-    assert!(!removed.contains("10.91.12.1 "), "the way out is not ours: {removed}");
+    assert!(!removed.contains("10.91.12.1 "), "the gateway route must stay: {removed}");
 }
 
 #[test]
