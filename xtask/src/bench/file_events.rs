@@ -1,5 +1,5 @@
-//! Waits for files to change. The kernel reports changes, so that waiting costs no processor time
-//! that the measured programs need.
+//! Waits for files to change. Uses inotify, because polling would take processor time from the
+//! measured programs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDe
 
 use crate::processes::agent::PATIENCE;
 
-/// The changes in a folder.
+/// Watches a folder for changes.
 pub(super) struct Watcher {
     events: Inotify,
 }
@@ -31,13 +31,14 @@ impl Watcher {
         Ok(Watcher { events })
     }
 
-    /// Waits for any change; returns the names of the changed files, or none after `until`.
+    /// Waits for any change; returns the names of the changed files. The list is empty if nothing
+    /// changes before `until`.
     pub(super) fn next(&self, until: Instant) -> anyhow::Result<Vec<String>> {
         let events = next(&self.events, until)?.into_iter();
         Ok(events.filter_map(|it| Some(it.name?.to_string_lossy().into_owned())).collect())
     }
 
-    /// Forgets all changes until now.
+    /// Discards all pending events.
     pub(super) fn drain(&self) -> anyhow::Result<()> {
         while !self.next(Instant::now())?.is_empty() {}
         Ok(())
@@ -103,7 +104,11 @@ impl Files {
                 return Ok(took.into_iter().flatten().collect());
             }
             if began.elapsed() > PATIENCE {
-                bail!("{} of {} files are right", took.iter().flatten().count(), took.len());
+                bail!(
+                    "only {} of {} files were updated in time",
+                    took.iter().flatten().count(),
+                    took.len()
+                );
             }
             for event in next(&self.events, began + PATIENCE)? {
                 touched.extend(self.all.iter().position(|(watch, _)| *watch == event.wd));

@@ -23,7 +23,7 @@ const LOST: Duration = Duration::from_secs(5);
 /// How long the agent may take to write its file.
 const START: Duration = Duration::from_secs(20);
 
-/// Measures the machine's limit and the agent; exits with 1 if the agent did not repair a file.
+/// Measures the baseline and the agent; exits with 1 if the agent did not repair a file.
 pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
     let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
     let floor = measure_floor(&folder.path().join("floor"), rounds)?;

@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: measures the built agent. The same run also measures a baseline, the best
 //! result that is possible on this machine.
 //!
-//! The exit code does not depend on how fast the machine is. It reports whether all work was done.
+//! The exit code reports only whether all work was done. Slow results do not make the command fail.
 
 mod cluster;
 mod collect;
@@ -25,13 +25,13 @@ use crate::ui::Ui;
 /// The arguments of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The benchmark; `--list` shows all
+    /// The benchmark to run; `--list` shows the names
     #[arg(value_name = "NAME", required_unless_present = "list")]
     name: Option<String>,
     /// List the benchmarks
     #[arg(long)]
     list: bool,
-    /// How many rounds to measure [default: 100, and 20 for `cluster`]
+    /// How many rounds to measure [default: 20 for `cluster`, otherwise 100]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
     #[command(flatten)]
@@ -41,7 +41,7 @@ pub(crate) struct Args {
     engine: engine::Options,
     #[command(flatten)]
     collect: collect::Options,
-    /// An agent to measure instead of building one
+    /// Measure this quorate binary instead of building a new one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     agent: Option<PathBuf>,
 }
@@ -66,18 +66,17 @@ const ROWS: [Row; 5] = [
     },
     Row {
         name: "timing",
-        about: "overhead of graphs whose steps only sleep, compared with their critical path",
+        about: "scheduling overhead, measured with graphs of `sleep` commands",
         run: |agent, args| timing::run(agent, args.rounds.unwrap_or(ROUNDS)),
     },
     Row {
         name: "engine",
-        about: "apply, keep and repair many files, compared with other tools and the machine's \
-                limit",
+        about: "time to create, check and repair many files, compared with other tools",
         run: |agent, args| engine::run(agent, &args.engine, args.rounds.unwrap_or(ROUNDS)),
     },
     Row {
         name: "cluster",
-        about: "create a cluster, lose the leader, stop and restart, compared with a script",
+        about: "time to form, recover and restart a cluster, compared with plain etcd",
         run: |agent, args| {
             cluster::run(agent, &args.cluster, args.rounds.unwrap_or(CLUSTER_ROUNDS))
         },
@@ -100,17 +99,17 @@ fn folder() -> anyhow::Result<TempDir> {
     Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(paths::target())?)
 }
 
-/// The etcd that agents run.
+/// The path of the etcd binary that agents run.
 fn etcd() -> anyhow::Result<PathBuf> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let etcd = runtime.block_on(image::etcd(&Ui::new(false, true)))?;
-    fs::canonicalize(etcd).context("there is no such etcd")
+    fs::canonicalize(etcd).context("cannot find the etcd binary")
 }
 
 /// For each row: its name, whether it is measured by default, and the function that measures it.
 type Rows<T> = [(&'static str, bool, T)];
 
-/// The named rows, or those that are measured by default.
+/// Selects the rows in `named`, or the default rows if `named` is empty.
 fn chosen<T: Copy>(rows: &Rows<T>, named: &[String]) -> anyhow::Result<Vec<(&'static str, T)>> {
     if let Some(unknown) = named.iter().find(|row| rows.iter().all(|(one, ..)| one != row)) {
         let known: Vec<&str> = rows.iter().map(|(name, ..)| *name).collect();

@@ -1,5 +1,5 @@
-//! Measured figures beside their goals, as a table or as lines of JSON. A missed goal is reported
-//! and does not change the exit code.
+//! Prints measured figures beside their goals, as a table or as lines of JSON. A missed goal is
+//! reported and does not change the exit code.
 
 use std::fmt;
 use std::fs::File;
@@ -224,7 +224,7 @@ pub(super) fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// The exponent with which the time grows with the size.
+/// Estimates `k` in `time = c * size^k` from two pairs of size and time.
 pub(super) fn exponent(small: (usize, f64), large: (usize, f64)) -> f64 {
     (large.1 / small.1).ln() / (large.0 as f64 / small.0 as f64).ln()
 }

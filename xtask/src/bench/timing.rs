@@ -11,11 +11,11 @@ use anyhow::{Context, bail};
 
 use super::table::Spread;
 
-/// The time that stands for ten seconds in mgmt's examples.
+/// The unit of sleep time. A step that sleeps ten seconds in mgmt's examples sleeps this long here.
 const TEN: Duration = Duration::from_millis(500);
 /// The goal: a graph takes at most this much longer than its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
-/// The largest number of rounds, since a graph takes seconds.
+/// The maximum number of rounds. It is low, because each run of a graph takes seconds.
 const ROUNDS_MAX: u32 = 5;
 
 /// A graph of steps. Each step sleeps for a multiple of [`TEN`].
@@ -23,7 +23,7 @@ struct Timing {
     name: &'static str,
     steps: &'static [(&'static str, f64)],
     edges: &'static [(&'static str, &'static str)],
-    /// Only one step at a time.
+    /// Whether a semaphore lets only one step run at a time.
     lock: bool,
     /// The length of the critical path, in multiples of [`TEN`].
     path: f64,
@@ -96,7 +96,7 @@ pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
 }
 
 impl Timing {
-    /// The time beyond the critical path.
+    /// Runs the graph once. Returns how much longer the run took than the critical path.
     fn measure(&self, agent: &Path) -> anyhow::Result<Duration> {
         let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
         let graph = folder.path().join("site.yaml");
@@ -112,7 +112,9 @@ impl Timing {
             bail!("{}: the agent ended with {status}", self.name);
         }
         let path = TEN.mul_f64(self.path);
-        took.checked_sub(path).with_context(|| format!("{}: {took:?} for {path:?}", self.name))
+        took.checked_sub(path).with_context(|| {
+            format!("{}: the run took {took:?}, less than its critical path of {path:?}", self.name)
+        })
     }
 
     fn graph(&self) -> String {

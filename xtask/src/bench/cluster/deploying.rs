@@ -16,7 +16,7 @@ use crate::processes::hosts::Host;
 use crate::processes::until;
 use crate::processes::usage::Usage;
 
-/// How many agents follow deploys. Three of them vote.
+/// The numbers of agents to measure with. All agents apply deploys, and three of them are voters.
 const AGENTS: [usize; 2] = [3, 100];
 /// The number of files in a timed deploy, and their size. Each deploy adds a byte to each file.
 const SMALL: (usize, usize) = (10, 1_000);
@@ -26,12 +26,12 @@ const LARGE: (usize, usize) = (1, 1 << 20);
 const MANY: usize = 300;
 /// The pause before a measurement, so that all hosts are idle.
 const QUIET: Duration = Duration::from_secs(2);
-/// The keys of the deploys' data and of their records.
+/// The key prefixes for deploy data and for deploy records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
-/// The keys that the script writes instead.
+/// The keys that the baseline script writes in place of [`KEYS`].
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
-/// A directory to deploy. Each host copies its files into the folder in which its agent runs.
+/// A directory to deploy. Each agent copies the deployed files into its working directory.
 struct Site {
     folder: PathBuf,
     count: usize,
@@ -65,7 +65,8 @@ impl Site {
         self.write()
     }
 
-    /// When the last file of the current version was written. `None` if one is missing.
+    /// When the last file of the current version was written. `None` if a host still lacks a file
+    /// of this version.
     fn applied(&self, hosts: &[Host]) -> Option<SystemTime> {
         use std::os::unix::fs::MetadataExt;
         let files =
@@ -79,15 +80,15 @@ impl Site {
     }
 }
 
-/// Measures the time from the start of the command until the last host has changed its files. For
-/// comparison, a script writes the same bytes and waits for one plain watch per host.
+/// Measures the time from the start of `quorate deploy` until the last host has changed its files.
+/// For comparison, a script writes the same bytes and waits for one plain watch per host.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
         let mut site = Site::new(&bench.fresh()?, SMALL)?;
         deploy(bench, &hosts, &site)?;
         let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
-        // When the record of a deploy is stored, agents begin.
+        // Agents start to apply a deploy as soon as its record is stored.
         let records = watch(&member, KEYS[1], KEYS[1])?;
         let (mut stored, mut ended) = (Vec::new(), Vec::new());
         let (agents, least) = bench.both(
@@ -126,8 +127,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Replaces the files of this many hosts with all processors, without agents or etcd. The script
-/// writes no files, so this measures the part of a deploy that it leaves out.
+/// Measures only the file writes of a deploy, which the baseline script leaves out. Replaces the
+/// files of all hosts with one thread per processor, without agents or etcd.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
     let replace = |first: usize| -> std::io::Result<()> {
@@ -153,7 +154,8 @@ fn deploy(bench: &Bench, hosts: &[Host], site: &Site) -> anyhow::Result<()> {
     hosts[0].deploy(&bench.programs, &site.folder)
 }
 
-/// A watch for each host. The voters, which are the first three, share them.
+/// Opens one watch per host. The watches are spread over the voters, which are the first three
+/// hosts.
 fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
     let voters = hosts.iter().take(many_agents::VOTERS).cycle();
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
@@ -175,8 +177,8 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Writes the bytes of the newest deploy with two requests. Returns when the last watch has
-/// received them.
+/// Writes the bytes of the newest deploy with two requests. Returns the time until every watch has
+/// received both writes.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {
         let found = member.ask("/v3/kv/range", &range(prefix), FAILED)?;
@@ -189,14 +191,14 @@ fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Res
         member.ask("/v3/kv/put", &json!({"key": encode(key), "value": value}), FAILED)?;
     }
     let took = watches.iter().map(|moments| {
-        let moment = moments.recv_timeout(FAILED).context("a watch receives nothing")?;
+        let moment = moments.recv_timeout(FAILED).context("a watch missed the write")?;
         Ok(moment.saturating_duration_since(start))
     });
     let took: Vec<Duration> = took.collect::<anyhow::Result<_>>()?;
-    took.into_iter().max().context("nobody watches")
+    took.into_iter().max().context("no watch was opened")
 }
 
-/// The memory of a voter's agent and of its etcd before and after many deploys.
+/// Measures the memory of a voter's agent and of its etcd before and after many deploys.
 pub(super) fn memory(bench: &Bench) -> anyhow::Result<()> {
     let hosts = bench.formed(many_agents::VOTERS)?;
     let mut site = Site::new(&bench.fresh()?, LARGE)?;

@@ -1,5 +1,5 @@
-//! Creates file systems that can be frozen, to simulate a disk that stalls. Each is a file that is
-//! mounted as root.
+//! Creates file systems that can be frozen, to simulate a disk that stalls. Each file system is a
+//! loop-mounted image file, so this needs root privileges.
 //!
 //! Dropping a disk thaws it first, because a program that writes to a frozen disk cannot be killed.
 
@@ -26,7 +26,7 @@ impl Disk {
         File::create(&file)?.set_len(BYTES)?;
         run(Command::new("mkfs.ext4").arg("-q").arg(&file))?;
         run(Command::new("mount").args(["-o", "loop"]).arg(&file).arg(at))?;
-        // Delete the file now. The mount keeps it open until it is unmounted.
+        // Delete the file now. The kernel keeps its data until the file system is unmounted.
         fs::remove_file(&file)?;
         Ok(Disk { at: at.to_owned() })
     }

@@ -35,7 +35,7 @@ pub(super) fn second_agent(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the longest gap between two writes while a host joins whose etcd never answers.
+/// Measures the longest gap between two writes while the etcd of a joining host hangs.
 pub(super) fn hanging_joiner(bench: &Bench) -> anyhow::Result<()> {
     let gaps = bench.times(|| {
         let folder = bench.fresh()?;
@@ -59,7 +59,7 @@ pub(super) fn hanging_joiner(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A program that prints the version of etcd and does nothing else.
+/// Writes a fake etcd that answers `--version` and otherwise hangs.
 fn hanging(folder: &Path, programs: &Programs) -> anyhow::Result<PathBuf> {
     let file = folder.join("etcd-that-hangs");
     let etcd = programs.etcd.display();

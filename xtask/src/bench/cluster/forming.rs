@@ -44,7 +44,8 @@ pub(super) fn compare(
     Ok(())
 }
 
-/// Starts clusters with random sizes, orders and pauses. Prints each seed that failed.
+/// Forms clusters of random size, starting the hosts in random order with random pauses. Prints the
+/// random seed of each failed round.
 pub(super) fn in_any_order(bench: &Bench) -> anyhow::Result<()> {
     let (mut figures, mut failed) = (Vec::new(), Vec::new());
     for seed in (bench.options.seed..).take(bench.rounds as usize) {
@@ -57,7 +58,7 @@ pub(super) fn in_any_order(bench: &Bench) -> anyhow::Result<()> {
         }
     }
     row("A1 in any order, last start", figures, "none fails");
-    anyhow::ensure!(failed.is_empty(), "no cluster formed with the seeds {failed:?}");
+    anyhow::ensure!(failed.is_empty(), "no cluster formed with the random seeds {failed:?}");
     Ok(())
 }
 

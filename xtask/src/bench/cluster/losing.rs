@@ -130,7 +130,8 @@ fn back(
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 
-/// Measures formation, growth and the loss of the leader with short timers.
+/// Measures cluster formation, growth and leader failure with a short etcd heartbeat interval and
+/// election timeout.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
     forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;

@@ -32,10 +32,12 @@ const CLAIMS: &str = "/quorate/1/host/";
 const INSTANCES: &str = "/proc/sys/fs/inotify/max_user_instances";
 /// Number of agents per user, if the inotify limit requires several users.
 const OF_A_USER: usize = 100;
-/// The first user ID for these agents. Most systems have no account with this ID.
+/// The first user ID to use if the agents run as several users. Most systems have no account with
+/// this ID.
 const FIRST_USER: u32 = 61_000;
 
-/// Whether the agents need several users. Fails if they do and this process is not root.
+/// Whether the agents must run as several users to stay within the inotify limit. Fails if they do
+/// and this process is not root.
 fn several_users(agents: usize) -> anyhow::Result<bool> {
     let most: usize = fs::read_to_string(INSTANCES)?.trim().parse()?;
     // Leave some inotify instances for other programs of this user.
@@ -43,7 +45,7 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
     ensure!(
         enough || nix::unistd::geteuid().is_root(),
         "the limit of {most} inotify instances per user is too low for {agents} agents; run this \
-         as root, or raise it: sysctl fs.inotify.max_user_instances={}",
+         as root, or raise the limit: sysctl fs.inotify.max_user_instances={}",
         agents * 2
     );
     Ok(!enough)
@@ -82,7 +84,7 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     let claims = || seed.count(CLAIMS, FAILED);
     println!("A25 {all} agents: all joined after {:.1} s", took.as_secs_f64());
     let decider = hosts.iter().position(|host| host.gateway().leads());
-    let decider = &hosts[decider.context("nobody leads")?];
+    let decider = &hosts[decider.context("the cluster has no leader")?];
     let others = &hosts[all - 1];
     let looked = [("the controller", decider.process()?.id()), ("its etcd", decider.etcd_id()?)];
     let looked = looked.into_iter().chain([("a client agent", others.process()?.id())]);
@@ -98,10 +100,10 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
         let bar = if *name == "the controller" { "  bar 2 %" } else { "" };
         println!("A25 {name:24} {percent:5.1} % of a core, {} KiB{bar}", now.memory_kib);
     }
-    ensure!(claims()? == all, "agents have ended by themselves");
+    ensure!(claims()? == all, "some agents exited unexpectedly");
     let (before, killed) = (revision(&seed)?, Instant::now());
     hosts[all - 1].kill()?;
-    let gone = until("the end of its claim", killed, ENDED, || claims().is_ok_and(|n| n < all))?;
+    let gone = until("expiry of the claim", killed, ENDED, || claims().is_ok_and(|n| n < all))?;
     let events = revision(&seed)? - before;
     println!(
         "A25 one of them killed: {events} event(s), its claim gone after {:.1} s; {written} \
@@ -110,11 +112,11 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
         LOOK.as_secs()
     );
     ensure!(events == 1, "the death of an agent caused {events} events, not one");
-    ensure!(written == 0, "{written} writes although nothing happened");
+    ensure!(written == 0, "the idle cluster made {written} writes to the store");
     Ok(())
 }
 
-/// How many writes the store has seen.
+/// The store's revision, which increases with every write.
 fn revision(member: &Gateway) -> anyhow::Result<u64> {
     let answer = member.ask("/v3/kv/range", &gateway::range(CLAIMS), FAILED)?;
     gateway::number(&answer["header"]["revision"]).context("no revision")

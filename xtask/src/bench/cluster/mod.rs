@@ -28,30 +28,37 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// Measure only these rows. Default rows of `cluster`: A1 (formation), A1-crowd (formation with
-    /// twenty agents), A2 (second agent), A6 (joining host hangs), A7 (leader fails), A8
-    /// (resizing), A10 (stopping), A11 (rolling restart), A12 (cold restart), A22 (agent killed),
-    /// G16 (formation, growth and leader failure with short timers). Optional rows of `cluster`:
-    /// A1-random (formation in random order), A7-disk (leader's disk stalls; needs root), A25 (many
-    /// agents), A26 (soak test), A27 (deploy to all hosts), A28 (memory for deploys). Default rows
-    /// of `collect`: S11 (one value to other hosts), S12 (many exports), G14 (one change among ten
-    /// thousand exports). Optional row of `collect`: containers (S11 with nodes in containers)
+    /// With `cluster` or `collect`: measure only these rows of the result table, for example
+    /// `A1,A7`
+    ///
+    /// By default, `cluster` measures A1 (a cluster forms), A1-crowd (twenty agents form a
+    /// cluster), A2 (two agents use one state directory), A6 (a joining host hangs), A7 (the leader
+    /// fails), A8 (resizing), A10 (stopping), A11 (rolling restart), A12 (cold restart), A22 (an
+    /// agent is killed) and G16 (formation, growth and leader failure with short etcd timeouts).
+    ///
+    /// For `cluster`, you can also select A1-random (hosts start in random order), A7-disk (the
+    /// leader's disk stalls; needs root), A25 (many agents), A26 (soak test), A27 (deploy to all
+    /// hosts) and A28 (memory use after many deploys).
+    ///
+    /// By default, `collect` measures S11 (an export reaches other hosts), S12 (one host has many
+    /// exports) and G14 (one of ten thousand exports changes). You can also select `containers`
+    /// (like S11, but between containers).
     #[arg(long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
-    /// With `cluster`: run the agents and the baseline script without TLS
+    /// With `cluster`: measure without TLS
     #[arg(long)]
     plain: bool,
     /// With `cluster`: random seed of the first round; each further round adds 1
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// With `cluster` and A25: number of agents, including the voters
+    /// With `cluster --rows A25`: number of agents, including the voters
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
-    /// With `cluster` and A26: duration of the soak test
+    /// With `cluster --rows A26`: duration of the soak test
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// With `cluster` and A26: time between two faults
+    /// With `cluster --rows A26`: time between two faults
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = humantime::parse_duration)]
     every: Duration,
@@ -61,7 +68,7 @@ pub(super) struct Options {
 const FAILED: Duration = Duration::from_secs(30);
 /// The measured cluster sizes.
 const SIZES: [usize; 4] = [1, 3, 5, 7];
-/// Timers for hosts that are close to each other: heartbeat and election time in milliseconds.
+/// etcd's heartbeat interval and election timeout for a low-latency network, in milliseconds.
 const SHORT: (u32, u32) = (20, 200);
 
 type Measure = fn(&Bench) -> anyhow::Result<()>;
@@ -98,7 +105,7 @@ struct Bench {
 pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Result<ExitCode> {
     let chosen = super::chosen(&ROWS, &options.rows)?;
     let (etcd, folder) = (super::etcd()?, super::folder()?);
-    let agent = std::fs::canonicalize(agent).context("there is no such agent")?;
+    let agent = std::fs::canonicalize(agent).context("cannot find the agent binary")?;
     let certificates = match options.plain {
         true => None,
         false => Some(Certificates::create(folder.path())?),
@@ -175,7 +182,7 @@ impl Bench {
 }
 
 fn leader(hosts: &[Host]) -> anyhow::Result<usize> {
-    hosts.iter().position(|host| host.gateway().leads()).context("nobody leads")
+    hosts.iter().position(|host| host.gateway().leads()).context("the cluster has no leader")
 }
 
 fn gateways<'a>(hosts: impl IntoIterator<Item = &'a Host>) -> Vec<Gateway> {

@@ -1,4 +1,4 @@
-//! Measures stopping hosts, changes of the desired size and rolling restarts while a client writes.
+//! Measures host shutdowns, changes of the desired size and rolling restarts while a client writes.
 
 use std::time::{Duration, Instant};
 
@@ -15,14 +15,14 @@ const STEPS: [usize; 6] = [3, 5, 7, 5, 3, 1];
 const HOSTS: usize = 7;
 /// Number of hosts in the measurement with short timers. All of them become voters.
 const GROWN: usize = 3;
-/// The keys of hosts that could become voters.
+/// The key prefix under which spares register.
 const SPARES: &str = "/quorate/1/volunteer/";
 /// Time between two signals. Without a pause, the agent could receive them as one.
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
 /// Measures how long a follower, the leader and the last host need to stop after SIGINT, and the
-/// longest gap between two writes meanwhile. Then repeats the signal while the other hosts are
-/// frozen.
+/// longest gap between two writes meanwhile. Also measures how soon a second or third SIGINT stops
+/// the leader while the other hosts are frozen.
 pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
     let (mut follower, mut led, mut last, mut gaps) = (vec![], vec![], vec![], vec![]);
     for _ in 0..bench.rounds {
@@ -108,7 +108,7 @@ pub(super) fn grow(bench: &Bench) -> anyhow::Result<()> {
         super::form(&bench.programs, &mut hosts, 1)?;
         let ready =
             || hosts[0].gateway().count(SPARES, FAILED).is_ok_and(|count| count == GROWN - 1);
-        until("offers to serve", Instant::now(), FAILED, ready)?;
+        until("registration of the spares", Instant::now(), FAILED, ready)?;
         resize(bench, &hosts, GROWN)
     })?;
     row("G16 size 1 to 3", grown, "0.5 s");

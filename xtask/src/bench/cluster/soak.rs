@@ -12,7 +12,7 @@ use crate::processes::hosts::{Host, Programs};
 use crate::processes::until;
 use crate::processes::usage::Usage;
 
-/// Three voters, a spare and a client.
+/// The number of hosts: three voters, a spare and a client.
 const HOSTS: usize = 5;
 /// How long a frozen host hangs.
 const HANGS: Duration = Duration::from_secs(3);
@@ -25,14 +25,14 @@ const FLAT: u64 = 10;
 /// Tolerance for files that are open only briefly, such as connections to a restarted host.
 const PASSING: usize = 4;
 
-/// A fault of a host, which is repaired before the next one.
+/// A fault of a host. Each fault is repaired before the next fault starts.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
     Leave,
     Stop,
     Freeze,
-    /// Kills the etcd of the observed host, whose agent must start another one.
+    /// Kills the etcd of the observed host, so that its agent must restart etcd.
     KillEtcd,
 }
 
@@ -61,7 +61,8 @@ pub(super) fn under_faults(bench: &Bench) -> anyhow::Result<()> {
     let (mut due, mut etcd) = (start, start);
     while start.elapsed() < over {
         due += every;
-        // The first host is observed, so its agent is never stopped.
+        // Never stop the agent of the first host, because its memory and open files are being
+        // measured.
         let victim = 1 + count / FAULTS.len() % (client - 1);
         let mut fault = FAULTS[count % FAULTS.len()];
         if etcd.elapsed() > ETCD_EVERY {
@@ -84,7 +85,7 @@ pub(super) fn under_faults(bench: &Bench) -> anyhow::Result<()> {
     println!("A26 soak: {count} faults in {} s, {kept} changes kept", start.elapsed().as_secs());
     let mut grown = kept > KEPT;
     for (name, of) in ["voter", "client"].into_iter().zip(&samples) {
-        let (early, late) = ends(of).context("too short for a result: fewer than 4 faults")?;
+        let (early, late) = ends(of).context("at least 4 faults are needed; increase --for")?;
         println!(
             "A26 agent of a {name:7} memory {:6} -> {:6} KiB (bar {FLAT} %)  open files {} -> {} \
              (no growth)",
@@ -93,7 +94,7 @@ pub(super) fn under_faults(bench: &Bench) -> anyhow::Result<()> {
         grown |= late.memory * 100 > early.memory * (100 + FLAT);
         grown |= late.files > early.files + PASSING;
     }
-    ensure!(!grown, "memory or open files grew: see the lines above");
+    ensure!(!grown, "memory, open files or the store's history grew too much: see the lines above");
     Ok(())
 }
 

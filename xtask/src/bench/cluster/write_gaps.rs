@@ -34,8 +34,8 @@ pub(super) fn beside<T>(
                         return last.elapsed();
                     }
                     asked.next();
-                    // A connection to a stopped host fails immediately, so pause before the next
-                    // one.
+                    // A connection to a stopped host fails immediately, so pause before trying the
+                    // next host.
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 gap = gap.max(last.elapsed());

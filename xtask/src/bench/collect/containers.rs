@@ -1,9 +1,9 @@
 //! Measures the time from an edit in one container to the applied file in another. The baseline is
 //! a plain write and watch on the nodes' etcd.
 //!
-//! The benchmark writes and reads the nodes' files through the root directories of their processes,
-//! since a command in a node would take longer than the measured time. This needs a local container
-//! engine and root.
+//! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
+//! command in a node takes longer than the operation being measured. This needs a local container
+//! engine and root privileges.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -18,9 +18,9 @@ use crate::lab::{Agent, Lab, LabSpec, Lease, NodeFile};
 use crate::processes::agent::replace;
 use crate::processes::gateway::Gateway;
 
-/// How many nodes, all of which vote.
+/// The number of nodes. All of them are voters.
 const NODES: u8 = 3;
-/// The graph of a node.
+/// The path of a node's graph file, relative to the node's root directory.
 const GRAPH: &str = "etc/quorate/site.yaml";
 /// The folder for collected files.
 const INTO: &str = "/srv/in";
@@ -31,11 +31,11 @@ const COMMAND: Duration = Duration::from_secs(10);
 /// Pause between two values, long enough for all hosts to process the first value.
 const GAP: Duration = Duration::from_millis(20);
 
-/// The root directory of a node, as a path of this machine.
+/// The root directory of a node, as a path on this machine.
 fn root(lab: &Lab, node: &str) -> anyhow::Result<PathBuf> {
     let root = PathBuf::from(format!("/proc/{}/root", lab.process(node)?));
     let there = root.join("etc/quorate").is_dir();
-    ensure!(there, "cannot read the processes of {node}; run this as root on the engine's machine");
+    ensure!(there, "cannot read the files of {node}; run this as root on the container host");
     Ok(root)
 }
 
@@ -43,7 +43,7 @@ fn root(lab: &Lab, node: &str) -> anyhow::Result<PathBuf> {
 fn client(lab: &Lab, node: &str) -> anyhow::Result<Client> {
     let said = lab.exec(node, "hostname -i", COMMAND)?;
     let address = said.lines.first().and_then(|line| line.split_whitespace().next());
-    let address = address.context("a node does not know its address")?;
+    let address = address.context("`hostname -i` printed no address in a node")?;
     Ok(Client(Gateway::tcp(std::net::SocketAddr::new(address.parse()?, PORT))))
 }
 

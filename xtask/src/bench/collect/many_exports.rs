@@ -54,7 +54,7 @@ fn restarts(agent: &mut Agent, count: usize) -> anyhow::Result<Vec<Duration>> {
         agent.stop()?;
         let began = Instant::now();
         agent.start()?;
-        agent.until("all exports again", |status| status["exports"] == count)?;
+        agent.until("all exports after a restart", |status| status["exports"] == count)?;
         took.push(began.elapsed());
     }
     Ok(took)
@@ -65,7 +65,7 @@ fn start(bench: &Bench, members: &Members, folder: &Path) -> anyhow::Result<Vec<
     let mut agent = bench.agent(&members.urls(), folder, "one");
     agent.graph(&graph(1, "one"))?;
     agent.start()?;
-    agent.until("a start", |status| status["exports"] == 1)?;
+    agent.until("start-up", |status| status["exports"] == 1)?;
     restarts(&mut agent, 1)
 }
 
@@ -77,10 +77,10 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(0, ""))?;
         agent.start()?;
         let after = |began: Instant| -> anyhow::Result<Duration> {
-            let published = closed.recv_timeout(PATIENCE).context("nothing is published")?;
+            let published = closed.recv_timeout(PATIENCE).context("the agent published nothing")?;
             Ok(published.saturating_duration_since(began))
         };
-        agent.until("a start", |status| status["store"]["state"] == "live")?;
+        agent.until("start-up", |status| status["store"]["state"] == "live")?;
         let (used, began) = (members.cpu(), Instant::now());
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
@@ -120,7 +120,7 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         bench.add(row("S12 unchanged", (again - start).max(0.0), Some(ms(read)), also));
         let also = super::percentiles(&changes)?;
         bench.add(row("S12 change", rank(&changes, 50)?, None, also));
-        ensure!(written == 0, "a restart with nothing changed published {written} times");
+        ensure!(written == 0, "the restarted agent published unchanged exports {written} times");
     }
     Ok(())
 }

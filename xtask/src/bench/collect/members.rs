@@ -19,7 +19,7 @@ const MEMBERS: usize = 3;
 /// Time limit for a member to start or to answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The members. Dropping them kills them.
+/// The running etcd members. Dropping this value kills their processes.
 pub(super) struct Members {
     hosts: Vec<Host>,
 }
@@ -36,7 +36,7 @@ impl Members {
         Ok(Members { hosts })
     }
 
-    /// Their client URLs, separated by commas.
+    /// The members' client URLs, separated by commas.
     pub(super) fn urls(&self) -> String {
         let urls = self.hosts.iter().map(|host| format!("http://127.0.0.1:{}", host.port()));
         urls.collect::<Vec<_>>().join(",")
@@ -98,7 +98,7 @@ pub(super) fn cpu(process: u32) -> Duration {
 /// A client of one member.
 pub(super) struct Client(pub(super) Gateway);
 
-/// A put in a transaction.
+/// Builds a put operation for a transaction.
 pub(super) fn put(key: &str, value: &[u8]) -> Value {
     json!({"requestPut": {"key": encode(key), "value": encode(value)}})
 }

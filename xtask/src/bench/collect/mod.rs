@@ -2,7 +2,7 @@
 //! cost of many exports and of single changes. The baseline is a plain watch on the same etcd.
 //!
 //! Three members and real agents run as plain processes on loopback, or on nodes in containers. The
-//! exit code reports whether all files arrived and no host read more than it needed.
+//! command fails if a file does not arrive, or if a host makes unnecessary reads from etcd.
 
 mod containers;
 mod many_exports;
@@ -25,11 +25,12 @@ use crate::processes::agent::Agent;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `collect`: numbers of collecting hosts; G14 uses the largest
+    /// With `collect`: measure with each of these numbers of collecting hosts (row G14 uses only
+    /// the largest)
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
-    /// With `collect`: numbers of exports of one host
+    /// With `collect`: measure row S12 with each of these numbers of exports
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
     #[arg(value_name = "NUMBERS")]
     exports: Vec<usize>,
@@ -37,7 +38,8 @@ pub(super) struct Options {
 
 type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 
-/// The rows by name. Rows that need a container engine are measured only if named.
+/// For each row: its name, whether it is measured by default, and its function. Rows that need a
+/// container engine must be selected with `--rows`.
 const ROWS: [(&str, bool, Measure); 4] = [
     ("S11", true, to_other_hosts::to_other_hosts),
     ("S12", true, many_exports::of_one_host),
@@ -54,7 +56,7 @@ struct Bench {
     rows: Vec<Row>,
 }
 
-/// Measures the chosen rows and prints the table, even if one of them fails.
+/// Measures the chosen rows and prints the table, even if a measurement fails.
 pub(super) fn run(
     agent: &Path,
     rows: &[String],
@@ -65,7 +67,7 @@ pub(super) fn run(
     let chosen = super::chosen(&ROWS, rows)?;
     let folder = super::folder()?;
     let mut bench = Bench {
-        agent: std::fs::canonicalize(agent).context("there is no such agent")?,
+        agent: std::fs::canonicalize(agent).context("cannot find the agent binary")?,
         etcd: super::etcd()?,
         folder: folder.path().to_owned(),
         options: options.clone(),
@@ -97,7 +99,7 @@ impl HostTimes {
         self.0.concat()
     }
 
-    /// The slowest host of each round.
+    /// The time of the slowest host in each round.
     fn last(&self) -> Vec<Duration> {
         self.0.iter().filter_map(|round| round.iter().max().copied()).collect()
     }
@@ -134,8 +136,8 @@ impl Bench {
         self.rows.push(row);
     }
 
-    /// Adds the rows for the times of hosts: p50 and p99 of all hosts, and p50 of the slowest host
-    /// in each round. `limit` is the baseline, measured with one plain watch per host.
+    /// Adds the latency rows: p50 and p99 of all hosts, and p50 of the slowest host in each round.
+    /// `limit` is the baseline, measured with one plain watch per host.
     fn add_times(
         &mut self,
         names: [&'static str; 3],

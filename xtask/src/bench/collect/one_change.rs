@@ -26,9 +26,9 @@ const QUIET: Duration = Duration::from_secs(25);
 /// Pause between two changes. It is just over a second, because agents need up to a second to store
 /// their progress.
 const GAP: Duration = Duration::from_millis(1100);
-/// The messages that keep leases alive, and that check idle watches.
+/// The gRPC methods that keep leases alive and check idle watches.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];
-/// The message that reads keys.
+/// The gRPC method that reads keys.
 const READ: &str = "Range";
 
 fn simulated(members: &Members) -> anyhow::Result<Vec<Simulated>> {
@@ -76,7 +76,7 @@ fn collectors(bench: &Bench, seeds: &str, count: usize) -> anyhow::Result<(Vec<A
         alone = if some == all.len() { began.elapsed() } else { alone };
     }
     for one in &all {
-        one.until("rest", |status| status["converged"] == true)?;
+        one.until("convergence", |status| status["converged"] == true)?;
     }
     Ok((all, alone))
 }
@@ -171,6 +171,6 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     bench.add(row("G14 reads", "reads", reads, also));
     bench.add(row("G14 judged", "exports", judged as f64, "for the last change".to_owned()));
     ensure!(judged <= 1, "G3: {judged} exports were evaluated for a single change");
-    ensure!(reads < 1.0, "G3: {reads:.0} reads although the watch reported every change");
+    ensure!(reads < 1.0, "G3: agents made {reads:.0} reads although they watch all changes");
     Ok(())
 }

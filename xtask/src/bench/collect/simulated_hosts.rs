@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 /// A simulated host with the files that it exports.
 pub(super) struct Simulated {
-    /// Its host name.
+    /// The host name.
     pub(super) host: String,
     /// Names and contents of the files.
     pub(super) files: Vec<(String, String)>,
@@ -39,12 +39,12 @@ fn sum(files: &[(String, String)]) -> String {
 }
 
 impl Simulated {
-    /// The key of its publisher record.
+    /// The key of the host's publisher record.
     pub(super) fn publisher_key(&self) -> String {
         format!("/quorate/1/xo/{}", self.host)
     }
 
-    /// The record of one of its files.
+    /// The key and value of the export record for file number `at`.
     pub(super) fn record(&self, at: usize, generation: u64) -> (String, Vec<u8>) {
         let (name, content) = &self.files[at];
         let key = format!("/quorate/1/x/default/file/{}/{name}", self.host);
@@ -57,7 +57,7 @@ impl Simulated {
         (key, value.into_bytes())
     }
 
-    /// Its publisher record, which marks its set of exports as complete.
+    /// The host's publisher record, which marks its set of exports as complete.
     pub(super) fn publisher(&self, generation: u64) -> (String, Vec<u8>) {
         let value = json!({
             "v": 1, "instance": "simulated", "run": "r", "session": "s", "gen": generation,
@@ -67,7 +67,7 @@ impl Simulated {
         (self.publisher_key(), value.to_string().into_bytes())
     }
 
-    /// The record of its presence.
+    /// The host's presence record, which shows that its agent is running.
     pub(super) fn presence(&self) -> (String, Vec<u8>) {
         let value = json!({"v": 1, "instance": "simulated", "session": "s", "version": "bench"});
         (format!("/quorate/1/s/{}", self.host), value.to_string().into_bytes())

@@ -35,7 +35,7 @@ pub(super) fn raw(
         let began = Instant::now();
         from.write(&[put("/raw/a", round.to_string().as_bytes())])?;
         let took = all.iter().map(|moments| {
-            let seen = moments.recv_timeout(PATIENCE).context("a watch reports nothing")?;
+            let seen = moments.recv_timeout(PATIENCE).context("a watch missed a change")?;
             Ok(seen.saturating_duration_since(began))
         });
         times.0.push(took.collect::<anyhow::Result<_>>()?);
@@ -48,7 +48,7 @@ pub(super) fn exports(content: &str) -> String {
     format!("graph: g\nresources:\n  file:\n  - name: \"@@v\"\n    content: '{content}'\n")
 }
 
-/// A graph that collects all files into this folder.
+/// A graph that collects all exported files into this folder.
 pub(super) fn collects(folder: &Path) -> String {
     let folder = folder.display();
     format!("graph: g\nresources: {{}}\ncollect:\n- kind: file\n  pattern: {folder}/\n")

@@ -16,9 +16,10 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// Two numbers of files. The difference between their runs gives the system calls per file.
+/// The numbers of files in two traced runs. The difference between the runs gives the system calls
+/// per file.
 const CALLS: [usize; 2] = [500, 2500];
-/// How long a tool may take for its first file.
+/// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);
 
 /// Measures the chosen scenarios from S1 to S6.
@@ -153,7 +154,7 @@ fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     Ok(Row { limit, ..Row::of("S1 durable", n, &ours) })
 }
 
-/// S3, S4 and S5: the same work with and without dependencies.
+/// S3, S4 and S5: measures the same workload with and without dependencies.
 fn ordered(
     plan: &mut Plan,
     n: usize,
@@ -179,10 +180,10 @@ fn ordered(
     Ok(())
 }
 
-/// G10: counts the system calls per additional file.
+/// Counts the system calls per additional file, for goal G10.
 fn calls(plan: &mut Plan) -> anyhow::Result<()> {
     let Some(strace) = tools::on_path("strace") else {
-        plan.notes.push("system calls are not counted: no `strace` (Debian package)".to_owned());
+        plan.notes.push("cannot count system calls: `strace` is not installed".to_owned());
         return Ok(());
     };
     let mut counted = [[0_u64; 2]; 2];
@@ -219,15 +220,15 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads the total number of calls from the last line of strace's summary. It follows the columns
-/// for seconds and microseconds per call.
+/// Reads the total number of calls from the last line of strace's summary. The number is in the
+/// fourth column.
 fn total_calls(summary: &str) -> Option<u64> {
     let total = summary.lines().rev().find(|line| line.trim_end().ends_with(" total"))?;
     total.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// S6: measures the time from the start of the process until the first file, the last file and the
-/// exit.
+/// S6: measures the time from the start of the process until it writes the first file, writes the
+/// last file, and exits.
 fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     let peers = plan.peers(n);
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(&peers).cloned().collect();

@@ -25,7 +25,7 @@ const REST: Duration = Duration::from_secs(120);
 const STILL: Duration = Duration::from_millis(500);
 /// Pause before the next file is damaged, so that the agent can finish the previous repair.
 const GAP: Duration = Duration::from_millis(3);
-/// A resource that runs while others are changed.
+/// A long-running `exec` resource. It stays busy while the benchmark changes other resources.
 pub(super) const BUSY: &str =
     "  exec:\n  - name: busy\n    shell: /bin/sh\n    cmd: exec sleep 600\n";
 
@@ -63,7 +63,8 @@ impl Kept {
         Usage::of(self.agent.process()?.id())
     }
 
-    /// The size of its graph file. The agent keeps the text, to see what an edit changes.
+    /// The size of the graph file. The agent keeps this text in memory to compare it with the next
+    /// version.
     fn graph_kib(&self) -> anyhow::Result<f64> {
         Ok(fs::metadata(self.agent.path("graph.yaml"))?.len() as f64 / 1024.0)
     }
@@ -74,7 +75,7 @@ fn damage(target: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>>
     let watch = Watcher::new(target)?;
     let mut times = Vec::new();
     for round in 0..rounds as usize {
-        // A prime stride avoids neighbouring files.
+        // Step by a large prime, so that consecutive rounds do not damage neighbouring files.
         let (at, how) =
             ((round * 7919) % n, machine_limit::DAMAGES[round % machine_limit::DAMAGES.len()]);
         let (name, content) = (workload::name(at), workload::content(at));
@@ -130,7 +131,8 @@ pub(super) fn spread(
         .collect()
 }
 
-/// S8: edits of the graph file, and repairs, while another resource is busy.
+/// S8: measures how soon the agent applies graph edits and repairs files while another resource is
+/// busy.
 pub(super) fn react(
     agent: &Path,
     folder: &Path,
@@ -219,7 +221,7 @@ fn floor(folder: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>> 
     command.args(["bench", "engine", "--serve"]).arg(folder);
     let _server = Process::start(&mut command, &folder.with_extension("log"))?;
     if !watch.wait(Instant::now() + LOST, || is_right(&folder.join(READY), ""))? {
-        bail!("the repairer did not start within {LOST:?}");
+        bail!("the baseline program did not start within {LOST:?}");
     }
     damage(folder, n, rounds)
 }
@@ -227,7 +229,7 @@ fn floor(folder: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>> 
 /// The baseline program creates this file once its watch is active.
 const READY: &str = "ready";
 
-/// Repairs files until it is killed.
+/// Runs the baseline program, which repairs files until the process is killed.
 pub(super) fn serve(folder: &Path) -> anyhow::Result<()> {
     let watch = Watcher::new(folder)?;
     machine_limit::put(folder, READY, b"")?;

@@ -1,4 +1,4 @@
-//! The machine's limit: a single-threaded baseline that does only the work that no tool can avoid.
+//! The machine's limit: a single-threaded baseline that does only the unavoidable work.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};
@@ -30,7 +30,7 @@ fn files(n: usize) -> Vec<(String, String)> {
 pub(super) fn write_durably(folder: &Path, n: usize) -> anyhow::Result<Duration> {
     let written = write(folder, n)?;
     let started = Instant::now();
-    nix::unistd::syncfs(File::open(folder)?).context("cannot wait for the disk")?;
+    nix::unistd::syncfs(File::open(folder)?).context("cannot sync the files to disk")?;
     Ok(written + started.elapsed())
 }
 
@@ -53,13 +53,14 @@ pub(super) fn check(folder: &Path, n: usize) -> anyhow::Result<Duration> {
         let mut file = File::open(folder.join(name))?;
         let mode = file.metadata()?.mode() & 0o7777;
         let read = file.read(&mut buffer)?;
-        ensure!(buffer[..read] == *content.as_bytes(), "file {name} holds something else");
+        ensure!(buffer[..read] == *content.as_bytes(), "file {name} has the wrong content");
         ensure!(mode == 0o644, "file {name} has mode {mode:o}");
     }
     Ok(started.elapsed())
 }
 
-/// Checks after each timed run that exactly the `n` files exist and are right.
+/// Checks after each timed run that the folder contains exactly `n` files, with the correct content
+/// and mode.
 pub(super) fn verify(folder: &Path, n: usize) -> anyhow::Result<()> {
     let found = fs::read_dir(folder).context("cannot list the folder")?.count();
     if found != n {

@@ -1,8 +1,9 @@
 //! `cargo xtask bench engine`: runs the same workload with the agent, with other tools and with a
 //! minimal baseline program. It compares the results with the goals.
 //!
-//! Each round works in a new folder, and nothing is deleted before the end: ext4 checks recently
-//! freed inodes one by one, which makes the next round up to ten times slower.
+//! Each round works in a new folder, and nothing is deleted before the end. When ext4 creates a
+//! file, it checks recently freed inodes one by one, so deleting files would make the next round up
+//! to ten times slower.
 
 mod apply;
 mod keep;
@@ -25,23 +26,26 @@ use super::table::{self, Row};
 /// The options of `cargo xtask bench engine`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Options {
-    /// Small sizes, one round
+    /// With `engine`: finish sooner by using fewer resources and fewer rounds
     #[arg(long)]
     quick: bool,
-    /// Only these scenarios: S1 apply, S2 nothing to do, S3 chain, S4 fan, S5 random order, S6
-    /// start, S7 repair, S8 reaction, S9 idle
+    /// With `engine`: run only these scenarios, for example `S1,S7`
+    ///
+    /// The scenarios are S1 (first apply), S2 (run without changes), S3 (chain of dependencies), S4
+    /// (fan-out and fan-in), S5 (random dependencies), S6 (start-up), S7 (file repair), S8
+    /// (reaction time while a resource is busy) and S9 (idle agent).
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
-    /// How many resources [default: 100,1000,10000]
+    /// With `engine`: measure with each of these numbers of resources [default: 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
-    /// Run the other tools at every size, even where they are slow
+    /// With `engine`: run CFEngine, Puppet and Salt at every size, even if that takes minutes
     #[arg(long)]
     all_peers: bool,
-    /// Do not run other tools for comparison
+    /// With `engine`: skip the comparison with CFEngine, Puppet and Salt
     #[arg(long, conflicts_with = "all_peers")]
     no_peers: bool,
-    /// Append one line of JSON for each row to this file
+    /// With `engine` or `collect`: append each result to this file as a line of JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
     /// Run as a minimal program that repairs files in this directory
@@ -55,7 +59,7 @@ const SCENARIOS: [&str; 9] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S
 const ARRIVALS: u32 = 40;
 /// How long a converged agent is observed.
 const IDLE: Duration = Duration::from_secs(60);
-/// Replaces [`IDLE`] with `--quick`.
+/// How long a converged agent is observed if `--quick` is set.
 const IDLE_QUICK: Duration = Duration::from_secs(5);
 
 /// The plan and the results of one run.
@@ -77,7 +81,7 @@ impl Plan {
         self.options.only.is_empty() || self.options.only.iter().any(|one| one == scenario)
     }
 
-    /// A new folder.
+    /// Creates a folder whose unique name starts with `name`.
     fn fresh(&self, name: &str) -> anyhow::Result<PathBuf> {
         let made = tempfile::Builder::new().prefix(name).tempdir_in(&self.folder);
         Ok(made.context("cannot make a folder")?.keep())
@@ -110,14 +114,14 @@ impl Plan {
 /// Measures the chosen scenarios and prints the table.
 pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Result<ExitCode> {
     for name in &options.only {
-        ensure!(SCENARIOS.contains(&name.as_str()), "no scenario `{name}`: S1 to S9 are known");
+        ensure!(SCENARIOS.contains(&name.as_str()), "no scenario `{name}`; choose from S1 to S9");
     }
     ensure!(!options.sizes.contains(&0), "nothing can be measured with 0 resources");
     let (peers, missing) = if options.no_peers { Default::default() } else { tools::peers() };
     missing.iter().for_each(|line| eprintln!("{line}"));
     let folder = super::folder()?;
     let mut plan = Plan {
-        ours: Tool::quorate(&fs::canonicalize(agent).context("there is no such agent")?),
+        ours: Tool::quorate(&fs::canonicalize(agent).context("cannot find the agent binary")?),
         peers,
         sizes: match (options.sizes.is_empty(), options.quick) {
             (false, _) => options.sizes.clone(),
@@ -167,7 +171,7 @@ fn measure_live(plan: &mut Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The simplest program that repairs files. It runs until it is killed.
+/// Runs the baseline program, which repairs files until the process is killed.
 pub(super) fn serve(folder: &Path) -> anyhow::Result<ExitCode> {
     keep::serve(folder)?;
     Ok(ExitCode::SUCCESS)

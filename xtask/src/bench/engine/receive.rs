@@ -23,7 +23,7 @@ const REST: Duration = Duration::from_secs(120);
 /// Pause between two values, long enough for all hosts to process the first value.
 const GAP: Duration = Duration::from_millis(50);
 
-/// Where a value arrives.
+/// The file that receives the values, and its folder.
 struct Received {
     folder: PathBuf,
     file: PathBuf,
@@ -54,7 +54,7 @@ impl Received {
             value = value.wrapping_add(1);
             let (text, given) = (format!("{value}\n"), give(&value.to_string())?);
             if !watch.wait(given + LOST, || is_right(&self.file, &text))? {
-                bail!("a value had no effect within {LOST:?}");
+                bail!("a value did not reach its file within {LOST:?}");
             }
             times.push(given.elapsed());
         }
@@ -62,7 +62,8 @@ impl Received {
         Ok(times)
     }
 
-    /// Waits for the first value, which takes as long as the agents need to start.
+    /// Sends the first value and waits until it arrives. The wait includes the start-up of the
+    /// agents.
     fn first(
         &self,
         watch: &Watcher,
@@ -86,7 +87,7 @@ fn busy(agent: &Process) -> anyhow::Result<Vec<u32>> {
     all.retain(|id| {
         fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|it| it.starts_with(b"sleep\0"))
     });
-    ensure!(!all.is_empty(), "the busy resource does not run");
+    ensure!(!all.is_empty(), "the busy resource is not running");
     Ok(all)
 }
 
@@ -94,14 +95,14 @@ fn at_rest(target: &Path, n: usize) -> anyhow::Result<()> {
     let until = Instant::now() + REST;
     while let Err(why) = machine_limit::verify(target, n) {
         if Instant::now() > until {
-            return Err(why.context(format!("not applied within {REST:?}")));
+            return Err(why.context(format!("the agent did not write all files within {REST:?}")));
         }
         std::thread::sleep(GAP);
     }
     Ok(())
 }
 
-/// S8: a command prints a new value, which a file receives.
+/// S8: measures how soon a file receives the new output of an `exec` resource.
 pub(super) fn sent(
     program: &Path,
     folder: &Path,
@@ -130,7 +131,7 @@ pub(super) fn sent(
     Ok(spread(["S8 recv p50", "S8 recv p99"], n, &times, None))
 }
 
-/// S8: another host of the cluster exports a new value.
+/// S8: measures how soon a collected file changes after another host exports a new value.
 pub(super) fn exported(
     program: &Path,
     etcd: &Path,

@@ -18,7 +18,7 @@ use crate::bench::table::{Row, ms, number, rank};
 pub(super) struct Figure {
     pub(super) wall: Duration,
     pub(super) cpu: Duration,
-    /// Memory of the largest process; 0 if `/usr/bin/time` is missing.
+    /// Peak memory of the largest process; 0 if `/usr/bin/time` is missing.
     pub(super) peak_kib: u64,
     /// The share of the machine's processors that other programs used, in percent.
     pub(super) foreign: f64,
@@ -41,8 +41,8 @@ impl Row {
 pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> {
     let output = File::create(log).context("cannot write a log")?;
     let peak = log.with_extension("peak");
-    // Start the command through a small wrapper, because a child's reported peak memory is at least
-    // its parent's memory at the fork.
+    // Start the command through a small wrapper. A child inherits its parent's memory at the fork,
+    // so the peak of a direct child would include the memory of this process.
     let wrapper = Path::new("/usr/bin/time");
     let mut words = Vec::new();
     if wrapper.is_file() {
@@ -72,7 +72,8 @@ pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> 
     Ok(Figure { wall, cpu, peak_kib: peak_kib.unwrap_or(0), foreign: foreign.min(100.0) })
 }
 
-/// The median of each field, computed separately.
+/// Combines several runs: the median of each time, the highest peak memory, and the mean load from
+/// other programs.
 pub(super) fn median(figures: &[Figure]) -> Option<Figure> {
     let middle = |part: fn(&Figure) -> Duration| middle(figures.iter().map(part).collect());
     Some(Figure {
@@ -107,7 +108,7 @@ fn total(usage: &Usage) -> Duration {
 /// The total busy time of all processors in ticks, from the first line of `/proc/stat`.
 fn busy() -> anyhow::Result<u64> {
     let text = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
-    busy_ticks(&text).context("/proc/stat has no line of all processors")
+    busy_ticks(&text).context("/proc/stat has no valid `cpu` line")
 }
 
 /// Sums the columns user, nice, system, irq, softirq and steal. Leaves out idle and iowait.

@@ -23,11 +23,12 @@ pub(super) enum Language {
 /// A program that can apply the workload.
 #[derive(Clone, Debug)]
 pub(super) struct Tool {
-    /// Its name in the tables.
+    /// The tool's name in the result tables.
     pub(super) name: &'static str,
     pub(super) language: Language,
     pub(super) program: PathBuf,
-    /// The largest workload for this tool without `--all-peers`. Slow tools take minutes.
+    /// The maximum number of files for this tool, because slow tools need minutes for more.
+    /// `--all-peers` lifts the limit.
     pub(super) most: usize,
 }
 
@@ -122,7 +123,8 @@ impl Tool {
     }
 }
 
-/// Arguments for an agent that ends once it has converged. The graph file follows them.
+/// Arguments for an agent that exits once it has converged. The caller appends the path of the
+/// graph file.
 fn once(folder: &Path) -> Vec<OsString> {
     let mut all: Vec<OsString> = vec!["run".into(), "--prefix".into()];
     all.push(folder.join("state").into());

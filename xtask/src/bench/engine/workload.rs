@@ -1,4 +1,5 @@
-//! The same workload in the language of each tool: N files of 100 distinct bytes with mode 0644.
+//! The same workload in the language of each tool: N files with mode 0644. Each file has a
+//! different content of 100 bytes.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -37,7 +38,8 @@ impl Shape {
     }
 }
 
-/// Four fixed numbers below `bound` (Weyl sequence, then a multiplicative mix).
+/// Four reproducible pseudo-random numbers below `bound` (Weyl sequence, then a multiplicative
+/// mix).
 fn draw(bound: usize) -> [usize; 4] {
     std::array::from_fn(|k| {
         let seed = (bound * 4 + k + 1) as u64;
