@@ -1,4 +1,4 @@
-//! Clients that write and read while nodes fail, and the answers that they get.
+//! Runs clients that write and read while nodes fail, and records the responses.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,9 +34,9 @@ enum Kind {
     Reader,
 }
 
-/// The stores of the nodes, and their responses.
+/// Sends requests to the nodes' etcd members and records the responses.
 pub(super) struct Store {
-    /// The stores of h1, h2 and so on.
+    /// The etcd members of h1, h2 and so on.
     nodes: Vec<Gateway>,
     start: Instant,
     ops: Mutex<Vec<Op>>,
@@ -48,7 +48,7 @@ pub(super) struct Work {
     clients: Vec<JoinHandle<()>>,
 }
 
-/// An answer with its revision and cluster.
+/// A response from etcd, with its revision and cluster ID.
 struct Answer {
     body: Value,
     revision: u64,
@@ -178,8 +178,8 @@ impl Store {
     ) -> anyhow::Result<Answer> {
         let body = self.nodes.get(node).context("no such node")?.ask(path, body, within)?;
         let header = &body["header"];
-        let revision = number(&header["revision"]).context("an answer without a revision")?;
-        let cluster = number(&header["cluster_id"]).context("an answer without a cluster")?;
+        let revision = number(&header["revision"]).context("the response has no revision")?;
+        let cluster = number(&header["cluster_id"]).context("the response has no cluster ID")?;
         Ok(Answer { revision, cluster, body })
     }
 }

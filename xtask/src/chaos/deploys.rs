@@ -14,14 +14,14 @@ pub(super) const READ: &str = "grep -r '' /tmp/deploys 2>/dev/null || true";
 /// A deploy that was attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Attempt {
-    /// Its number in the schedule.
+    /// The deploy's number in the schedule.
     pub(super) number: u32,
-    /// The node that it is for; `None` for all.
+    /// The target node, or `None` if the deploy is for all nodes.
     pub(super) on: Option<u8>,
 }
 
-/// Creates the directory of a deploy. It has the notes with this text, and a file that is joined
-/// from two others.
+/// Creates the directory of a deploy. Its graph exports a note with this text and builds a marker
+/// file from two fragments.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(
@@ -57,7 +57,7 @@ pub(super) fn wrong(node: u8, printed: &str, attempts: &[Attempt]) -> Vec<String
     let judge = |(name, texts): (String, Vec<String>)| {
         let attempt = attempts.iter().find(|one| one.number.to_string() == name);
         match attempt {
-            None => Some(format!("h{node} ran deploy {name}, which nobody made")),
+            None => Some(format!("h{node} ran deploy {name}, which was never deployed")),
             Some(Attempt { on: Some(on), .. }) if *on != node => {
                 Some(format!("h{node} ran deploy {name}, which was for h{on}"))
             }
@@ -85,7 +85,7 @@ mod tests {
         let mixed = "/tmp/deploys/0:0\n/tmp/deploys/0:1\n/tmp/deploys/7:7\n";
         let found = wrong(1, mixed, &attempts);
         assert_eq!(found[0], "h1 ran a part of deploy 0: 0 1");
-        assert!(found[1].contains("deploy 7, which nobody made"), "{found:?}");
+        assert!(found[1].contains("deploy 7, which was never deployed"), "{found:?}");
     }
 
     #[test]

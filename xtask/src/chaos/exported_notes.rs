@@ -1,4 +1,5 @@
-//! A note that each node exports and all nodes collect, to see whether exports still arrive.
+//! Tests whether exports still arrive: each node exports a small file, called a note, and collects
+//! the notes of all nodes.
 
 /// Where a node's agent reads its graph.
 pub(super) const GRAPH: &str = "/etc/quorate/site.yaml";

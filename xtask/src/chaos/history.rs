@@ -1,8 +1,9 @@
 //! Checks the answers that clients received against the data in the store.
 //!
-//! Every acknowledged write must be there at the end. No two clients may have swapped the counter
-//! to the same number. Once a client has received a response, no later request may return an older
-//! value or revision. No two members may report different leaders for one term.
+//! Every acknowledged write must still be in the store at the end. No two clients may have
+//! incremented the shared counter to the same number. Once a client has received a response, no
+//! later request may return an older value or revision. No two members may report different leaders
+//! for one term.
 //!
 //! A history without answers or without an election fails, since it proves nothing.
 
@@ -13,15 +14,16 @@ use serde_json::{Value, json};
 /// A client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Act {
-    /// Write the next number of a writer, under its own key.
+    /// Create a key from the writer's ID and its next sequence number.
     Put { writer: u8, number: u64 },
     /// Increment the counter to this number, if no other client has changed it.
     Swap { to: u64 },
-    /// Read the counter with a linearizable read. Holds the result.
+    /// Read the counter with a linearizable read. `value` is the result.
     Read { value: u64 },
 }
 
-/// A request with a response. Requests without a response prove nothing.
+/// A request that received a response. Other requests are not recorded, because their outcome is
+/// unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Op {
     /// When the client sent the request, in microseconds since the start.
@@ -70,7 +72,8 @@ pub(super) struct Verdict {
     pub(super) clusters: usize,
     /// Terms with more than one leader.
     pub(super) split: Vec<u64>,
-    /// Kinds of events that are missing from the history. The checks that need them prove nothing.
+    /// Kinds of events that are missing from the history. Without these events, some checks would
+    /// pass trivially.
     pub(super) unseen: Vec<&'static str>,
 }
 

@@ -2,8 +2,9 @@
 //! then repairs the nodes and compares the responses that clients received with the data in the
 //! store.
 //!
-//! Faults are commands of `cargo xtask cluster`. Each schedule is generated from its seed, has its
-//! own cluster and adds a line to a history file.
+//! The faults are injected with `cargo xtask cluster`. A schedule is a timed list of faults,
+//! generated from a random seed. Each schedule runs on its own cluster and adds a line to a history
+//! file.
 
 mod clients;
 mod deploys;
@@ -40,8 +41,8 @@ use crate::processes::gateway::Gateway;
 use crate::project::STATE;
 use crate::ui::counted;
 
-/// Time limit from the last heal until the cluster is healthy and all exports are collected. The
-/// time of the repair itself does not count, because it depends on the machine.
+/// Time limit for the cluster to become healthy and collect all exports. It starts after the last
+/// fault is repaired, because the duration of the repair depends on the machine.
 const CONVERGED: Duration = Duration::from_secs(15);
 /// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
@@ -51,8 +52,8 @@ const REPAIR: &str = "45s";
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
-/// Time limit for restarted nodes to create a token, and for the engine to freeze a node. On a busy
-/// machine, freezing can fail while the node starts many processes.
+/// Time limit for restarted nodes to create a join token, and for the container engine to freeze a
+/// node. On a busy machine, freezing can fail while the node starts many processes.
 const TOKEN: Duration = Duration::from_secs(10);
 /// The exit code of a command whose fault has no effect on this machine.
 const NO_EFFECT: i32 = Exit::NO_EFFECT as i32;
@@ -62,7 +63,8 @@ const VOTERS: &str = "3";
 /// The arguments of `cargo xtask chaos`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Seeds of the schedules: `7`, or `1..200` for 1 to 200
+    /// Random seeds, for example `7` or `1..200` (inclusive). Each seed generates one schedule of
+    /// faults
     #[arg(long, alias = "seed", default_value = "1..10", value_parser = seeds)]
     seeds: RangeInclusive<u64>,
     /// Duration of each schedule
@@ -72,26 +74,26 @@ pub(crate) struct Args {
     /// How many schedules run at the same time, each with its own cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     jobs: u8,
-    /// Use TLS, as clusters usually do
+    /// Run the clusters with TLS and join tokens
     #[arg(long)]
     tls: bool,
-    /// How many nodes
+    /// Number of nodes in each cluster
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(4..=7))]
     nodes: u8,
     /// Kinds of faults to inject; separate several with commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND")]
     kinds: Vec<Kind>,
-    /// Only print the schedules
+    /// Print the schedules without running them
     #[arg(long)]
     plan: bool,
     /// Skip schedules that the history file already lists for the same build
     #[arg(long)]
     resume: bool,
-    /// Write a report of the faults and results as a page of the book
+    /// Write a Markdown report of the faults and results to this file
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// History file, with one line for each schedule [default: chaos/history.jsonl in the target
-    /// directory]
+    /// Append the result of each schedule to this history file [default: chaos/history.jsonl in the
+    /// target directory]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }
@@ -118,13 +120,13 @@ struct Outcome {
     verdict: Verdict,
     /// Network faults that this machine does not support, with the reasons.
     refused: Vec<(Kind, String)>,
-    /// Versions of the programs and of the machine.
+    /// The versions of quorate, etcd and the kernel, and the number of processors.
     versions: BTreeMap<String, String>,
     /// The number of elections in the members' logs.
     elections: usize,
-    /// The time from the last heal until the cluster was healthy.
+    /// The time from the repair of the last fault until the cluster was healthy.
     converged: Option<Duration>,
-    /// The time from the last heal until all nodes had collected all new exports.
+    /// The time from the repair of the last fault until all nodes had collected all new exports.
     spread: Option<Duration>,
     /// Nodes that applied an incomplete deploy, or a deploy meant for other nodes.
     misled: Vec<String>,
@@ -136,8 +138,8 @@ impl Outcome {
         let mut wrong = self.verdict.wrong();
         wrong.extend(self.misled.iter().cloned());
         for (what, took) in [
-            ("nodes are not healthy", self.converged),
-            ("some exports have not reached all nodes", self.spread),
+            ("the nodes did not become healthy", self.converged),
+            ("some exports did not reach all nodes", self.spread),
         ] {
             let late = took.is_none_or(|took| took > CONVERGED);
             let text = || format!("{what} within {} s", CONVERGED.as_secs());
@@ -171,7 +173,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.resume {
         let (there, _) = played()?;
         left.retain(|row| there.iter().all(|old| old.seed != row.seed));
-        println!("played before: {} of {}, see {}", there.len(), asked.len(), file.display());
+        println!("already run: {} of {}, see {}", there.len(), asked.len(), file.display());
     }
     side_by_side(&args, &Mutex::new(left.into_iter()), &folder, &file)?;
     let (rows, before) = played()?;
@@ -256,7 +258,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let nodes = args.nodes.to_string();
     let insecure: &[&str] = if args.tls { &[] } else { &["--insecure"] };
     let up = [&["up", "--nodes", &nodes, "--voters", VOTERS], insecure].concat();
-    // With TLS, the nodes have no graph files and follow deploys.
+    // With TLS, the nodes get their graph from deploys instead of local graph files.
     let first = directory(&exported_notes::text("before", seed), 0, args)?;
     let site = first.as_ref().map(|(_, site)| site.as_str());
     let start = up
@@ -267,7 +269,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     must(cluster, &start.collect::<Vec<_>>()).await?;
     let secure = if args.tls { Some(certificates(cluster).await?) } else { None };
     let versions = versions(cluster).await?;
-    // The addresses are the same in every state of the cluster, so the exit code does not matter.
+    // Ignore the exit code: `status` prints the addresses even if the cluster is unhealthy.
     let (_, text) = verb(cluster, &["status", "--json"]).await?;
     let status: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
     let nodes = status["nodes"].as_array().into_iter().flatten();
@@ -297,7 +299,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // A deploy needs a healthy cluster, so let `up` wait in that case.
+    // A deploy needs a healthy cluster, so let `up` wait if it deploys (only with TLS).
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
@@ -318,7 +320,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
         drop(work);
         store.kept()
     });
-    let (kept, counter) = kept.context("nothing can be read at the end")?;
+    let (kept, counter) = kept.context("cannot read the store after repairing all faults")?;
     let ops = store.ops();
     let misled = misled(cluster, args, &attempts).await?;
     let elections = elections(cluster).await?;
@@ -327,7 +329,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     Ok(Outcome { ops, verdict, refused, versions, elections, converged, spread, misled })
 }
 
-/// The directory of a deploy and its path, if the nodes follow deploys.
+/// Creates a directory to deploy, and returns it with its path. Returns `None` without `--tls`,
+/// because the nodes then use local graph files.
 fn directory(
     text: &str,
     number: u32,
@@ -386,7 +389,7 @@ async fn trouble(
     Ok((refused, attempts))
 }
 
-/// The versions of the programs in the nodes, and of this machine.
+/// Reads the versions of quorate, etcd and the kernel, and the number of processors.
 async fn versions(cluster: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let command = "quorate --version; etcd --version | head -n 1";
     let text = must(cluster, &["exec", "h1", "--", command]).await?;
@@ -437,7 +440,7 @@ async fn elections(cluster: &str) -> anyhow::Result<history::Elections> {
     Ok(history::elections(&logs))
 }
 
-/// The certificates of the first node, for the clients.
+/// Builds the clients' TLS settings from the certificates of the first node.
 async fn certificates(cluster: &str) -> anyhow::Result<Arc<ClientConfig>> {
     let folder = tempfile::tempdir()?;
     for name in Certificates::NAMES {
@@ -497,7 +500,8 @@ async fn must(cluster: &str, words: &[&str]) -> anyhow::Result<String> {
     if exit == 0 { Ok(text) } else { bail!("{}: exit {exit}: {text}", words.join(" ")) }
 }
 
-/// Repeats a command until it works, since nodes cannot make a token right after their start.
+/// Retries a command until it succeeds or `within` has passed. For example, a node that has just
+/// started cannot create a join token yet.
 async fn insist(
     cluster: &str,
     words: &[impl AsRef<str>],
@@ -553,7 +557,7 @@ fn blame(folder: &Path, row: &Row, ops: &[Op]) -> anyhow::Result<String> {
     let ops: Vec<Value> = ops.iter().map(Op::json).collect();
     fs::write(&path, json!({"schedule": row.schedule, "ops": ops}).to_string())?;
     let (wrong, schedule) = (row.wrong.join("; "), &row.schedule);
-    Ok(format!("  {wrong}; schedule: {schedule}\n  all of it: {}\n", path.display()))
+    Ok(format!("  {wrong}; schedule: {schedule}\n  full history: {}\n", path.display()))
 }
 
 /// Saves the status of the cluster and the logs of its nodes beside the history.

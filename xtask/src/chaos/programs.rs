@@ -1,4 +1,4 @@
-//! The programs that a schedule runs with: the checked-out commit and the image of the nodes.
+//! Identifies the build under test by the checked-out commit and the image of the nodes.
 
 use std::process::Command;
 
@@ -8,16 +8,17 @@ use crate::{lab, paths};
 /// The sources of the agent and of the toolkit. Changes of other files do not matter.
 const SOURCES: [&str; 4] = ["src", "xtask", "Cargo.toml", "Cargo.lock"];
 
-/// Identifies the current programs. Builds the agent first if necessary.
+/// Identifies the current build. Builds the agent first if necessary.
 ///
 /// # Errors
-/// No engine answers, or there is no image.
+/// No container engine answers, or there is no image.
 pub(super) fn now() -> anyhow::Result<Build> {
     let image = lab::image_key()?;
     let commit = git(&["rev-parse", "HEAD"]).unwrap_or_default();
     let changed = git(&[&["status", "--porcelain", "--"], &SOURCES[..]].concat());
     let unchanged = changed.is_some_and(|files| files.is_empty());
-    // An agent from `QUORATE_AGENT` is never exact, because it may come from any commit.
+    // A binary from `QUORATE_AGENT` may come from any commit, so it never counts as a build of this
+    // commit.
     let exact = unchanged && !commit.is_empty() && std::env::var_os("QUORATE_AGENT").is_none();
     Ok(Build { commit, exact, image })
 }

@@ -28,7 +28,7 @@ pub(super) struct Build {
 }
 
 impl Build {
-    /// Whether both are the same programs.
+    /// Whether both builds have the same image, or come from the same commit without local changes.
     fn same(&self, other: &Build) -> bool {
         let commit = self.exact && other.exact && self.commit == other.commit;
         commit || self.image == other.image
@@ -38,7 +38,7 @@ impl Build {
 /// A schedule and its result.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Row {
-    /// [`SCHEMA`] when the line was written.
+    /// The value of [`SCHEMA`] when the line was written.
     pub(super) schema: u8,
     /// The seed of the schedule.
     pub(super) seed: u64,
@@ -52,11 +52,11 @@ pub(super) struct Row {
     pub(super) kinds: Vec<Kind>,
     /// The planned events as text.
     pub(super) schedule: String,
-    /// The programs.
+    /// The build under test.
     pub(super) build: Build,
     /// The day on which the schedule ran.
     pub(super) day: String,
-    /// Versions of the programs and of the machine.
+    /// The versions of quorate, etcd and the kernel, and the number of processors.
     pub(super) versions: BTreeMap<String, String>,
     /// Number of injected faults by kind.
     pub(super) faults: BTreeMap<Kind, usize>,
@@ -80,13 +80,14 @@ pub(super) struct Row {
     pub(super) split: usize,
     /// The longest time between two acknowledged writes.
     pub(super) gap_ms: u64,
-    /// Time from the last heal until all nodes were healthy.
+    /// Time from the repair of the last fault until all nodes were healthy.
     pub(super) converged_ms: Option<u64>,
-    /// Time from the last heal until every node had collected the exports of all nodes.
+    /// Time from the repair of the last fault until every node had collected the exports of all
+    /// nodes.
     pub(super) exports_ms: Option<u64>,
     /// Whether the schedule passed all checks.
     pub(super) fine: bool,
-    /// The first problems.
+    /// The worst problems, at most [`WRONG`] of them.
     pub(super) wrong: Vec<String>,
 }
 

@@ -60,7 +60,7 @@ do not count.
     text
 }
 
-/// The flags that repeat such schedules, without their seeds.
+/// The flags that reproduce the schedule of `row`, except for `--seeds`.
 fn flags(row: &Row) -> String {
     let mut flags = format!("--nodes {} --for {}s", row.nodes, row.seconds);
     if row.kinds.len() < Kind::value_variants().len() {
@@ -77,8 +77,8 @@ fn flags(row: &Row) -> String {
 fn claims(rows: &[Row]) -> String {
     let sum = |pick: fn(&Row) -> usize| rows.iter().map(pick).sum::<usize>();
     let allowed = CONVERGED.as_secs();
-    let healthy = format!("all nodes are healthy within {allowed} s of the last heal");
-    let exports = format!("each node has the exports of all other nodes within {allowed} s of it");
+    let healthy = format!("all nodes are healthy within {allowed} s of the last repair");
+    let exports = format!("each node has all exports within {allowed} s of the last repair");
     let mut text = "## Checks\n\n| check | measured | failures |\n\
                     |---|---|---|\n"
         .to_owned();
@@ -146,11 +146,11 @@ fn faults(rows: &[Row]) -> String {
         refused.entry(*kind).or_insert((0, why.as_str())).0 += 1;
     }
     for (kind, (times, why)) in refused {
-        // Leave out the suggestion after the first sentence. It is for the person who ran the
-        // command.
+        // Keep only the first sentence of the error. The rest is advice that readers of the report
+        // do not need.
         let why = cell(why.split(". ").next().unwrap_or(why));
         let times = counted(times, "time");
-        let _ok = writeln!(text, "Left out {times}: {}. The tool said: {why}.\n", happened(kind));
+        let _ok = writeln!(text, "Skipped {times}: {}. Reason: {why}.\n", happened(kind));
     }
     text
 }
@@ -162,7 +162,7 @@ fn happened(kind: Kind) -> &'static str {
         Kind::Stop => "a node was shut down",
         Kind::Pause => "a node hung",
         Kind::Leave => "a node left permanently",
-        Kind::Cut => "some nodes and the other nodes could not reach each other",
+        Kind::Cut => "the network split into two groups of nodes",
         Kind::OneWay => "packets from some nodes to the other nodes were lost",
         Kind::Loss => "some packets to a node were lost",
         Kind::Delay => "answers reached a node late",
@@ -203,7 +203,7 @@ fn wrong(row: &Row) -> String {
     cell(&row.wrong.join("; "))
 }
 
-/// Converts text of other programs for a table: one line without Markdown or HTML.
+/// Converts the output of another program to a table cell: one line without Markdown or HTML.
 fn cell(text: &str) -> String {
     let text: String = text.split_whitespace().collect::<Vec<_>>().join(" ");
     text.replace('&', "&amp;").replace('<', "&lt;").replace(['|', '`', '*', '[', ']'], " ")
@@ -225,7 +225,7 @@ fn versions(rows: &[Row]) -> String {
     for row in rows.iter().filter(|row| !row.versions.is_empty()) {
         let changed = if row.build.exact { "" } else { " with local changes, or another agent" };
         all.entry("commit").or_default().insert(format!("`{}`{changed}", row.build.commit));
-        all.entry("played on").or_default().insert(row.day.clone());
+        all.entry("run on").or_default().insert(row.day.clone());
         for (name, version) in &row.versions {
             all.entry(name).or_default().insert(cell(version));
         }
@@ -274,11 +274,11 @@ mod tests {
             "**1 of 3 schedules passed all checks.**",
             "| confirmed writes are in the store at the end | 210 confirmed writes | 2 |",
             "has one leader | 6 terms | 0 |",
-            "| all nodes are healthy within 15 s of the last heal | the longest took 3.0 s | 1 |",
-            "exports of all other nodes within 15 s of it | the longest took 15.0 s | 1 |",
+            "| all nodes are healthy within 15 s of the last repair | the longest took 3.0 s | 1 |",
+            "has all exports within 15 s of the last repair | the longest took 15.0 s | 1 |",
             "without a confirmed write was 2.5 s.",
             "| a node lost power | 6 |\n| packets from some nodes to the other nodes",
-            "Left out 3 times: answers reached a node late. The tool said: delay is not possible \
+            "Skipped 3 times: answers reached a node late. Reason: delay is not possible \
              here: no netem.\n",
             "| 1 | 3 | 100 | 50 | 2 | 2.5 s | 3.0 s | 4.0 s | passed |",
             "| 4.0 s | write 1/7 was lost; h1 said 3   &lt;5> |",

@@ -1,8 +1,8 @@
 //! Makes a schedule of faults from a seed.
 //!
 //! A schedule contains only faults that are possible in the nodes' state at that time. At most one
-//! cut and one degraded network are active at once. The caller repairs the remaining faults at the
-//! end.
+//! network partition and one degraded network are active at once. The caller repairs the remaining
+//! faults at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const BLACKOUT: u64 = 24;
 const LEAST: usize = 4;
 /// The desired sizes that an event can set.
 const SIZES: [u8; 3] = [1, 3, 5];
-/// Packet loss in percent. With more, connections do not work at all.
+/// Packet loss in percent. Higher rates would break connections completely.
 const LOSSES: [u32; 3] = [5, 15, 30];
 /// Delays in milliseconds. Two are shorter than etcd's heartbeat interval, and one is longer.
 const DELAYS: [u32; 3] = [20, 80, 200];
@@ -42,15 +42,15 @@ pub(super) enum Kind {
     Pause,
     /// A node leaves permanently, and a new node takes its name
     Leave,
-    /// Some nodes and the other nodes cannot reach each other
+    /// The network splits into two groups of nodes that cannot reach each other
     Cut,
     /// Some nodes cannot send to the other nodes, but still receive
     OneWay,
     /// Some packets to a node are lost
     Loss,
-    /// Answers reach a node late
+    /// Network replies to a node are delayed
     Delay,
-    /// A node sends slowly
+    /// A node's outgoing bandwidth is limited
     Rate,
     /// The desired number of voters changes
     Size,
@@ -61,7 +61,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Its name on the command line.
+    /// The name of this kind in `--kinds`.
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
@@ -74,11 +74,11 @@ pub(super) enum Bad {
     Loss(u32),
     /// The delay of answers to the node, in milliseconds.
     Delay(u32),
-    /// The limit of its sending rate, in kbit/s.
+    /// The limit of the node's sending rate, in kbit/s.
     Rate(u32),
 }
 
-/// A step of a schedule. Nodes have numbers from 1.
+/// A step of a schedule. Nodes are numbered from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     /// The node loses power.
@@ -103,13 +103,14 @@ pub(super) enum Action {
     Mute(Vec<u8>),
     /// The node's network is degraded.
     Worsen(u8, Bad),
-    /// All cuts and other network faults end.
+    /// All partitions and other network faults end.
     Heal,
-    /// Sets the desired number of voters through a node. The request fails without a quorum.
+    /// Runs `quorate cluster size` on a node (first field) to set the desired number of voters
+    /// (second field). The request fails without a quorum.
     Resize(u8, u8),
     /// Deploys a directory with this number, to all nodes or to one.
     Deploy(u32, Option<u8>),
-    /// Rolls the newest deploy back through a node.
+    /// Runs `quorate deploy rollback` on the node.
     Rollback(u8),
 }
 
@@ -206,14 +207,14 @@ pub(super) struct Frame {
 struct World {
     nodes: Vec<Fate>,
     cut: bool,
-    /// Whether a node's network is degraded. The plan degrades one network at a time, because each
-    /// fault is measured with packets to the other nodes.
+    /// Whether a node's network is degraded. The plan degrades one network at a time, because the
+    /// toolkit verifies each fault by sending probes to the other nodes.
     bad: bool,
-    /// Whether the cluster was resized to one voter. This stays set, because a later resize can
-    /// fail.
+    /// Whether the cluster was resized to one voter. The flag is never cleared, because a later
+    /// resize can fail.
     alone: bool,
     /// Whether new nodes need a token, which only nodes with a quorum can create. If set, all nodes
-    /// also follow deploys.
+    /// also get their graph from deploys.
     tokens: bool,
     /// Number of deployed directories.
     deploys: u32,
@@ -263,8 +264,8 @@ impl World {
             one(&up, Action::Stop);
             one(&up, Action::Pause);
             // Let a node leave only while no fault is active, because leaving needs the other
-            // nodes. Never do so with a single voter: it might keep the cluster's data, which would
-            // then be deleted with its node.
+            // nodes. No node leaves a cluster that may have a single voter: deleting that node
+            // could delete the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }
