@@ -1,4 +1,4 @@
-//! An agent with a graph file in a folder of its own.
+//! Runs an agent in its own folder, which holds its graph file, log and state.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -28,7 +28,7 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// An agent that does not run yet, with these flags for `quorate run`.
+    /// Prepares an agent without starting it. `flags` are passed to `quorate run`.
     pub(crate) fn new(program: &Path, folder: &Path, flags: &[&str]) -> Agent {
         Agent {
             program: program.to_owned(),
@@ -44,12 +44,12 @@ impl Agent {
         Agent { etcd: Some(etcd.to_owned()), ..self }
     }
 
-    /// The path of a file in its folder. The agent uses `graph.yaml`, `log` and `state`.
+    /// The path of a file in the agent's folder. The agent uses `graph.yaml`, `log` and `state`.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
-    /// Replaces its graph file atomically, as editors do. Returns the time of the change.
+    /// Replaces the agent's graph file atomically, as editors do. Returns the time of the change.
     pub(crate) fn graph(&self, text: &str) -> anyhow::Result<Instant> {
         fs::create_dir_all(&self.folder)?;
         replace(&self.path("graph.yaml"), text)
@@ -65,14 +65,14 @@ impl Agent {
         Ok(())
     }
 
-    /// Its process, while it runs.
+    /// The running process. Fails if it has not been started or has been stopped.
     pub(crate) fn process(&self) -> anyhow::Result<&Process> {
-        self.process.as_ref().context("the agent does not run")
+        self.process.as_ref().context("the agent is not running")
     }
 
     /// Asks the agent to stop, and waits until it has exited.
     pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
-        self.process.take().context("the agent does not run")?.stop()
+        self.process.take().context("the agent is not running")?.stop()
     }
 
     /// Asks the agent to stop without finishing its running resources, and waits until it has
@@ -90,12 +90,12 @@ impl Agent {
         Ok(serde_json::from_slice(&command.output()?.stdout)?)
     }
 
-    /// Waits until its status meets a condition.
+    /// Waits until the agent's status meets a condition.
     pub(crate) fn until(&self, what: &str, good: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
         let began = Instant::now();
         while !self.status().is_ok_and(|status| good(&status)) {
             if began.elapsed() > PATIENCE {
-                bail!("{}: {what} is not reached", self.folder.display());
+                bail!("{}: timed out waiting for {what}", self.folder.display());
             }
             thread::sleep(ASK_EVERY);
         }

@@ -24,7 +24,7 @@ impl Certificates {
     /// The names of these files in an agent's `tls` folder.
     pub(crate) const NAMES: [&str; 3] = ["authority.crt", "host.crt", "host.key"];
 
-    /// The files with the usual names in a folder.
+    /// The paths of the files in `folder`, with the names in [`Self::NAMES`].
     pub(crate) fn in_folder(folder: &Path) -> Certificates {
         let [authority, cert, key] = Certificates::NAMES.map(|name| folder.join(name));
         Certificates { authority, cert, key }

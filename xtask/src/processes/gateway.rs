@@ -1,4 +1,4 @@
-//! A client of etcd's JSON gateway: one request for each connection, with a deadline.
+//! A client of etcd's JSON gateway. Each request has a deadline and uses a new connection.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 /// The key that [`Gateway::serves`] and [`Gateway::accepts_writes`] use.
 const PROBE: &str = "key";
-/// How long a member may take to describe itself or its cluster.
+/// How long a member may take to return its status or the member list.
 const DESCRIBES: Duration = Duration::from_secs(1);
 
 /// An etcd member, reached through its JSON gateway.
@@ -72,7 +72,7 @@ impl Gateway {
         Ok(reader)
     }
 
-    /// How many keys have a prefix.
+    /// Counts the keys that start with `prefix`.
     pub(crate) fn count(&self, prefix: &str, within: Duration) -> anyhow::Result<usize> {
         let mut body = range(prefix);
         body["count_only"] = json!(true);
@@ -176,7 +176,7 @@ fn tcp(address: &str, within: Option<Duration>) -> anyhow::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A connection with or without certificates.
+/// A connection with or without TLS.
 trait Connection: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Connection for T {}

@@ -31,9 +31,9 @@ pub(crate) struct Programs {
     pub(crate) agent: PathBuf,
     /// The etcd that agents and the script run.
     pub(crate) etcd: PathBuf,
-    /// With TLS, all hosts use the same files.
+    /// The certificate files that all hosts share, or `None` without TLS.
     pub(crate) certificates: Option<Certificates>,
-    /// etcd's heartbeat and election time in milliseconds, unless it uses its defaults.
+    /// etcd's heartbeat interval and election timeout in milliseconds, or `None` for the defaults.
     pub(crate) timers: Option<(u32, u32)>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Host {
     peer: u16,
     name: String,
     folder: PathBuf,
-    /// Where its etcd answers without certificates.
+    /// The UNIX socket of the host's etcd. Clients need no certificate for it.
     socket: PathBuf,
     process: Option<Process>,
 }
@@ -74,7 +74,8 @@ impl Host {
         (1..=count).map(host).collect()
     }
 
-    /// Where its agent keeps its data. The agent rejects a folder that holds anything else.
+    /// The agent's state directory. It is a subfolder, because the agent rejects a state directory
+    /// that contains unrelated files.
     fn state(&self) -> PathBuf {
         self.folder.join("state")
     }
@@ -84,17 +85,17 @@ impl Host {
         self.folder.join(name)
     }
 
-    /// Its etcd.
+    /// A client for the host's etcd.
     pub(crate) fn gateway(&self) -> Gateway {
         Gateway::socket(&self.socket)
     }
 
-    /// Its port for clients.
+    /// The host's client port.
     pub(crate) fn port(&self) -> u16 {
         self.client
     }
 
-    /// Its URL for clients.
+    /// The host's client URL.
     pub(crate) fn url(&self, programs: &Programs) -> String {
         programs.url(self.client)
     }
@@ -117,7 +118,8 @@ impl Host {
         self.run(command)
     }
 
-    /// Starts another agent on the same folder; returns how it ended, and after how long.
+    /// Runs a second agent on this host's state directory. Returns its exit status and how long it
+    /// ran.
     pub(crate) fn second(&self, programs: &Programs) -> anyhow::Result<(ExitStatus, Duration)> {
         let start = Instant::now();
         let mut command = self.command(programs, 1, &[]);
@@ -173,7 +175,7 @@ impl Host {
     ) -> anyhow::Result<()> {
         let mut command = Command::new(&programs.agent);
         command.args(words).arg("--prefix").arg(self.state());
-        let done = command.output().context("cannot start the agent's program")?;
+        let done = command.output().context("cannot run the quorate binary")?;
         if !done.status.code().is_some_and(|code| codes.contains(&code)) {
             bail!("{}: {}", words.join(" "), String::from_utf8_lossy(&done.stderr));
         }
@@ -265,24 +267,24 @@ impl Host {
         self.run(command)
     }
 
-    /// Its part of the flag `--initial-cluster`.
+    /// The host's entry in etcd's `--initial-cluster` flag.
     pub(crate) fn entry(&self, programs: &Programs) -> String {
         format!("{}={}", self.name, programs.url(self.peer))
     }
 
-    /// Its process, while it runs.
+    /// The running process. Fails if it has not been started or has been stopped.
     pub(crate) fn process(&self) -> anyhow::Result<&Process> {
-        self.process.as_ref().context("the host does not run")
+        self.process.as_ref().context("the host is not running")
     }
 
-    /// The process id of the etcd that its agent runs.
+    /// The process id of the etcd that the host's agent runs.
     pub(crate) fn etcd_id(&self) -> anyhow::Result<u32> {
         self.process()?.children()?.first().copied().context("the agent runs no etcd")
     }
 
-    /// Waits until its process has ended by itself.
+    /// Waits until the host's process exits by itself.
     pub(crate) fn wait(&mut self, within: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
-        let ended = self.process.as_mut().context("the host does not run")?.wait(within)?;
+        let ended = self.process.as_mut().context("the host is not running")?.wait(within)?;
         self.process = None;
         Ok(ended)
     }
@@ -357,7 +359,7 @@ pub(crate) fn script(
         list = format!("{list},{}", host.entry(programs));
         host.etcd(programs, &list, "existing")?;
         let body = json!({"ID": added["member"]["ID"]});
-        // etcd rejects this until the learner has caught up.
+        // etcd rejects the promotion until the learner has caught up.
         until("a promotion", Instant::now(), FORMED, || {
             leader.ask("/v3/cluster/member/promote", &body, SOON).is_ok()
         })?;

@@ -1,4 +1,4 @@
-//! Agents and etcds as plain processes of this machine, for `bench` and `chaos`.
+//! Runs agents and etcd members as plain processes on this machine, for `bench` and `chaos`.
 
 pub(crate) mod agent;
 pub(crate) mod certificates;
@@ -35,12 +35,12 @@ impl Process {
         Ok(Process { child })
     }
 
-    /// Its process id.
+    /// The process ID.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// The processes that it started, such as an agent's etcd.
+    /// The IDs of the child processes, such as an agent's etcd.
     pub(crate) fn children(&self) -> anyhow::Result<Vec<u32>> {
         let mut found = Vec::new();
         let threads = fs::read_dir(format!("/proc/{}/task", self.id()));
@@ -132,7 +132,7 @@ pub(crate) fn until(
             return Ok(start.elapsed());
         }
         if start.elapsed() > within {
-            bail!("{what}: not within {} s", within.as_secs());
+            bail!("{what}: timed out after {} s", within.as_secs());
         }
         std::thread::sleep(CHECK_EVERY);
     }

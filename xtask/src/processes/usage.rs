@@ -15,7 +15,7 @@ pub(crate) struct Usage {
     pub(crate) memory_kib: u64,
     /// The file-backed part of the resident memory. The kernel reclaims it when memory is short.
     pub(crate) mapped_kib: u64,
-    /// Processor time since its start.
+    /// Processor time since the process started.
     pub(crate) cpu: Duration,
     pub(crate) open_files: usize,
     pub(crate) inotify_instances: usize,
@@ -28,7 +28,7 @@ impl Usage {
     pub(crate) fn of(process: u32) -> anyhow::Result<Usage> {
         let folder = PathBuf::from(format!("/proc/{process}"));
         let stat = fs::read_to_string(folder.join("stat")).context("the process has ended")?;
-        let cpu = cpu(&stat).with_context(|| format!("no times in {stat}"))?;
+        let cpu = cpu(&stat).with_context(|| format!("cannot read the CPU time from {stat}"))?;
         let mut usage = Usage { cpu, ..Usage::default() };
         for thread in fs::read_dir(folder.join("task"))? {
             let thread = thread?;
@@ -66,7 +66,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
 /// User and system time. The kernel counts hundredths of a second on all architectures that we
 /// support.
 fn cpu(stat: &str) -> Option<Duration> {
-    // The process name before the last bracket may contain brackets.
+    // Split at the last `)`, because the process name may itself contain parentheses.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
     let ticks = |n: usize| fields.get(n)?.parse::<u64>().ok();
     Some(Duration::from_millis((ticks(11)? + ticks(12)?) * 10))
