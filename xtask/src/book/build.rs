@@ -16,22 +16,25 @@ use crate::paths::{self, Exit};
 /// The options of `cargo xtask book build`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Build {
-    /// Fail unless the last full `verify` ran on this commit, without local changes
+    /// Fail unless the whole book has passed `book verify` on this commit, without uncommitted
+    /// changes
     #[arg(long)]
     require_provenance: bool,
-    /// Directory for the pages [default: target/book/html, or a directory beside it for another
-    /// book]
+    /// Write the pages to this directory [default: target/book/html; with --book, a directory under
+    /// target/books]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Check every page in Chromium, for phone and desktop, light and dark: width, console
-    /// messages, requests to other machines, and recorded blocks
+    /// Check the layout and content of every page in Chromium
+    ///
+    /// Each page is opened at phone and desktop size, in the light and the dark theme. The check
+    /// fails if a page is too wide, logs to the console, loads external resources or does not show
+    /// its recorded output.
     #[arg(long)]
     browser: bool,
-    /// Do the same as --browser, and save four screenshots of each page in this directory
+    /// Save four screenshots of each page in this directory; implies --browser
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
-    /// Build the pages a second time with plain mdbook and the command in book.toml, and compare
-    /// all files
+    /// Build the pages a second time, as `mdbook build` would, and fail if any file differs
     #[arg(long)]
     plain: bool,
 }
@@ -54,10 +57,10 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
         }
     }
     let out = args.folder(library)?;
-    // An interrupted build may have left our own folder incomplete.
+    // Always allow the default folder, even if an interrupted build has left it incomplete.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
-            "{} contains other files than built pages, and the build would delete them. Choose a \
+            "{} contains files other than built pages, and the build would delete them. Choose a \
              new directory with --out",
             out.display()
         );
@@ -85,8 +88,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether a folder can be emptied, as mdBook does before it builds. It must contain built pages
-/// and no git repository.
+/// Whether mdBook may safely empty this folder before it builds. The folder must be empty, or
+/// contain built pages and no git repository.
 fn replaceable(out: &Path) -> bool {
     let empty = fs::read_dir(out).map_or(true, |mut entries| entries.next().is_none());
     let has = |name: &str| out.join(name).exists();
@@ -149,7 +152,7 @@ fn check(out: &Path) -> anyhow::Result<Vec<String>> {
     let files = files(out)?;
     let mut pages = BTreeMap::new();
     for name in &files {
-        // `404.html` has absolute links, because it is served for any path of the site.
+        // Skip `404.html`. Its links are absolute, because it is served for any path of the site.
         let kinds = [".html", ".css"];
         if kinds.iter().any(|kind| name.ends_with(kind)) && name != "404.html" {
             pages.insert(name.clone(), fs::read_to_string(out.join(name))?);
@@ -222,7 +225,7 @@ fn plain(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     Ok(unlike.into_iter().map(message).collect())
 }
 
-/// Speaks mdBook's protocol, so that a plain mdbook program builds the same pages.
+/// Implements mdBook's preprocessor protocol, so that a plain mdbook program builds the same pages.
 pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
     if let Some(renderer) = supports {
         return Ok(if renderer == "html" { ExitCode::SUCCESS } else { ExitCode::FAILURE });
@@ -240,8 +243,8 @@ fn protocol() -> anyhow::Result<()> {
 fn protocol() -> anyhow::Result<()> {
     use mdbook_preprocessor::Preprocessor as _;
     let (context, book) = mdbook_preprocessor::parse_input(std::io::stdin())?;
-    // Use the folder that mdBook reports. The book may have any name, and this may run in any
-    // folder.
+    // Use the folder that mdBook reports. The book may have any name, and the working directory may
+    // be anywhere.
     let library = Library::at(&context.root)?;
     let texts = super::pages::render_all(&library)?;
     let book = with_mdbook::Recorded { texts }.run(&context, book)?;
@@ -265,8 +268,8 @@ mod with_mdbook {
     }
 
     impl Preprocessor for Recorded {
-        // The same name as in book.toml. This preprocessor then replaces the command that book.toml
-        // names.
+        // Use the same name as in book.toml, so that this preprocessor replaces the external
+        // command that is configured there.
         fn name(&self) -> &str {
             "quorate"
         }

@@ -17,14 +17,14 @@ use super::{chapter, records};
 use crate::paths::{self, Exit};
 use crate::project::REDACTIONS;
 
-/// A book and its project.
+/// The locations of a book's sources and generated files.
 #[derive(Debug)]
 pub(crate) struct Library {
     /// The folder that contains the book's folder. Paths in chapters are relative to it.
     root: PathBuf,
     /// The name of the book's folder.
     folder: String,
-    /// The folder for pages, stamps and logs.
+    /// The folder for generated files: built pages, provenance, cache and logs.
     work: PathBuf,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// The path of its built page. mdBook builds each `README.md` as the `index.html` of its
+    /// The path of the built HTML page. mdBook builds each `README.md` as the `index.html` of its
     /// folder.
     pub(crate) fn html(&self) -> String {
         let path = self.path.strip_suffix(".md").unwrap_or(&self.path);
@@ -59,7 +59,7 @@ impl Library {
         Library { root, folder: "book".to_owned(), work }
     }
 
-    /// The book in any folder that has `src/SUMMARY.md`.
+    /// Opens the book in `folder`, which must contain `src/SUMMARY.md`.
     pub(crate) fn at(folder: &Path) -> anyhow::Result<Library> {
         let absent = |what: &str| {
             let text = format!(
@@ -68,7 +68,7 @@ impl Library {
             );
             Exit::error(Exit::ABSENT, text)
         };
-        let full = fs::canonicalize(folder).map_err(|_| absent("is not there"))?;
+        let full = fs::canonicalize(folder).map_err(|_| absent("does not exist"))?;
         if fs::canonicalize(paths::root().join("book")).is_ok_and(|own| own == full) {
             return Ok(Library::own());
         }
@@ -77,13 +77,13 @@ impl Library {
         if !full.join("src/SUMMARY.md").is_file() {
             return Err(absent("has no src/SUMMARY.md"));
         }
-        // Two books can have folders of the same name.
+        // Add a digest of the path, because two books can have folders of the same name.
         let digest = chapter::digest(&[full.display().to_string()]);
         let work = paths::target().join("books").join(format!("{name}-{}", &digest[..8]));
         Ok(Library { root: root.to_owned(), folder: name.to_owned(), work })
     }
 
-    /// Whether it is the book of this repository.
+    /// Whether this is the book of this repository.
     pub(crate) fn is_own(&self) -> bool {
         self.root == paths::root() && self.folder == "book"
     }
@@ -117,12 +117,12 @@ impl Library {
         self.root.join(&self.folder)
     }
 
-    /// The folder for pages, stamps and logs.
+    /// The folder for generated files: built pages, provenance, cache and logs.
     pub(crate) fn work(&self) -> &Path {
         &self.work
     }
 
-    /// The path from the root of a file in the book's folder.
+    /// Converts a path in the book's folder to a path relative to [`Self::root`].
     pub(crate) fn inside(&self, path: &str) -> String {
         format!("{}/{path}", self.folder)
     }
@@ -154,7 +154,8 @@ impl Library {
         fs::write(&full, text).with_context(|| format!("cannot write {path}"))
     }
 
-    /// All pages of the book in the order of `SUMMARY.md`. Fails with all mistakes in them.
+    /// All pages of the book in the order of `SUMMARY.md`. If pages are invalid, the error lists
+    /// all their mistakes.
     pub(crate) fn pages(&self) -> anyhow::Result<Vec<Page>> {
         let path = self.inside("src/SUMMARY.md");
         let summary = self.read(&path).with_context(|| format!("cannot read {path}"))?;
@@ -203,7 +204,8 @@ impl Library {
         chapter::chapter(&name, source)
     }
 
-    /// The redaction rules: the book's own, or those of quorate's book if it has none.
+    /// The book's redaction rules. A book without `redactions.toml` uses the rules of quorate's
+    /// book.
     pub(crate) fn rules(&self) -> anyhow::Result<Rules> {
         let path = self.inside("redactions.toml");
         let text = self.rules_text()?;
@@ -220,7 +222,7 @@ impl Library {
         }
     }
 
-    /// Whether the book has its own rules. In that case, each of them must be used.
+    /// Whether the book has its own redaction rules. Only then is an unused rule an error.
     pub(crate) fn has_rules(&self) -> bool {
         self.root.join(self.inside("redactions.toml")).is_file()
     }
@@ -236,7 +238,7 @@ impl Library {
         }
     }
 
-    /// The current texts of all files that a chapter shows or uploads, without missing files.
+    /// The current texts of all files that a chapter shows or uploads. Missing files are skipped.
     pub(crate) fn files(&self, chapter: &Chapter) -> Files {
         let shown = chapter.blocks.iter().filter_map(|block| match &block.action {
             Action::File(shown) => Some(shown.path.clone()),
@@ -267,7 +269,8 @@ impl Library {
     }
 }
 
-/// The commit that is checked out. Reads git's files, because building the book starts no process.
+/// The commit that is checked out. Reads the files in `.git` directly, so that building the book
+/// does not need to run git.
 fn head(root: &Path) -> Option<String> {
     let mut folder = root.join(".git");
     if let Ok(link) = fs::read_to_string(&folder) {
@@ -348,7 +351,7 @@ mod tests {
         let project = tempfile::tempdir().expect("a folder");
         let folder = project.path().join("docs");
         let none = Library::at(&folder).expect_err("refused").to_string();
-        assert!(none.contains("docs is not there; a book is a folder with"), "{none}");
+        assert!(none.contains("docs does not exist; a book is a folder with"), "{none}");
         fs::create_dir_all(folder.join("src")).expect("made");
         let empty = Library::at(&folder).expect_err("refused").to_string();
         assert!(empty.contains("docs has no src/SUMMARY.md; "), "{empty}");

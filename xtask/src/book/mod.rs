@@ -36,7 +36,8 @@ pub(crate) use self::records::cache::TEST_RUN;
 /// The arguments of `cargo xtask book`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Directory of the book, with src/SUMMARY.md; by default quorate's own book
+    /// Use the book in this directory, which must contain src/SUMMARY.md [default: quorate's own
+    /// book]
     #[arg(long, global = true, value_name = "DIR")]
     book: Option<PathBuf>,
     #[command(subcommand)]
@@ -45,20 +46,21 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run the chapters on new clusters and compare the output with the text
+    /// Run the commands of each chapter on a new cluster and check their output
     Verify(Options),
-    /// Run the chapters and record their output
+    /// Run the commands of each chapter and record their output as the expected output
     Bless {
         #[command(flatten)]
         options: Options,
-        /// Accept without asking
+        /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Also replace records that still match, because text behind wildcards may be outdated
+        /// Record all output again, even if it still matches; this refreshes text that only a
+        /// wildcard covers
         #[arg(long)]
         fresh: bool,
     },
-    /// Build the pages from the records
+    /// Build the HTML pages from the chapters and their recorded output
     Build(build::Build),
     /// Build the pages and serve them to a browser on this machine
     Serve {
@@ -67,19 +69,20 @@ enum Verb {
         /// Address to listen on
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
         addr: String,
-        /// After each edit, run the changed block, record its output if it matches, and show it
+        /// After each edit, rerun the chapter from the first changed block. Output that matches the
+        /// chapter is recorded and shown in the browser
         #[arg(long)]
         live: bool,
     },
-    /// List all blocks
+    /// List the code blocks of all chapters
     List {
-        /// Print them as JSON
+        /// Print one line of JSON for each block
         #[arg(long)]
         json: bool,
     },
     /// Run as an mdBook preprocessor on standard input and output
     Preprocess {
-        /// `supports RENDERER`: mdBook passes this first to ask whether a renderer is supported
+        /// With `supports RENDERER`, only check the renderer: exit with 0 if it is supported
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },
@@ -96,7 +99,8 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             let pages = library.pages()?;
             let full = options.chapter.is_empty();
             let chosen = verify::chosen(&pages, &options)?;
-            // Other books may describe programs that we do not know.
+            // Check the prose of quorate's own book only, because other books may describe unknown
+            // programs.
             if library.is_own() {
                 prose(&chosen, program)?;
             }
@@ -122,7 +126,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
     }
 }
 
-/// Reports commands and flags in the running text of the pages that do not exist.
+/// Reports unknown commands and flags in the prose of the pages.
 fn prose(pages: &[library::Page], program: &clap::Command) -> anyhow::Result<()> {
     let agent = checks::verbs::Verbs::of_completions(&runner::stage::completions()?);
     if agent.is_empty() {

@@ -21,7 +21,7 @@ impl fmt::Display for At {
 /// One mistake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
-    /// Where it is.
+    /// The file and line of the mistake.
     pub(crate) at: At,
     /// The problem, in lower case.
     pub(crate) message: String,
@@ -35,7 +35,7 @@ impl Problem {
         Problem { at, message: message.into(), hint: None }
     }
 
-    /// A word that is not in `known`.
+    /// Reports an unknown word, and suggests the most similar word in `known`.
     pub(crate) fn unknown(at: At, what: &str, word: &str, known: &[&str]) -> Problem {
         let hint = nearest(word, known).map(|name| format!("did you mean `{name}`?"));
         Problem { at, message: format!("unknown {what} `{word}`"), hint }

@@ -1,4 +1,4 @@
-//! Shows the progress of a long step of `book build` after one second.
+//! Shows the progress of each step of `book build` that takes longer than a second.
 
 use std::io::{IsTerminal as _, Write};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// A step is shown after this time, and updated at this interval.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// A running step. It ends when this is dropped.
+/// The progress display of a running step. Dropping this value ends the display.
 pub(super) struct Progress {
     done: Arc<AtomicUsize>,
     thread: Option<(Sender<()>, JoinHandle<()>)>,
@@ -42,7 +42,7 @@ impl Progress {
                     continue;
                 }
                 let text = step.text(count.load(Ordering::Relaxed), began.elapsed());
-                // If nobody reads the output, that is not an error.
+                // Ignore write errors, such as a closed pipe.
                 drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
                 shown = true;
             }

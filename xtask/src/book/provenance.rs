@@ -17,25 +17,26 @@ use super::runner::{Outcome, requirements};
 use crate::lab;
 use crate::project::{FIND_AGENT, VERSION};
 
-/// The name of the file, in the folder for generated files and beside the pages.
+/// The name of the provenance file. It is written to the folder for generated files, and copied
+/// next to the built pages.
 pub(crate) const FILE: &str = "provenance.json";
 /// Time limit for asking for a version.
 const ASK: Duration = Duration::from_secs(10);
 
-/// The details of a full run.
+/// The provenance stamp: when, where and with which programs the whole book was verified.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     /// The commit that was checked out.
     pub(crate) commit: String,
     /// Whether files differed from the commit.
     pub(crate) dirty: bool,
-    /// When it began, in UTC.
+    /// When the run began, in UTC.
     pub(crate) started: String,
-    /// When it ended, in UTC.
+    /// When the run ended, in UTC.
     pub(crate) ended: String,
     /// Digest of all records that the run compared.
     pub(crate) records: String,
-    /// Versions of the agent, etcd, busybox, the kernel and the engine.
+    /// Versions of the agent, etcd, busybox, the kernel and the container engine.
     pub(crate) versions: BTreeMap<String, String>,
     /// SHA-256 of the programs in the nodes.
     #[serde(default)]
@@ -43,7 +44,7 @@ pub(crate) struct Stamp {
     /// Key of the nodes' image.
     #[serde(default)]
     pub(crate) image: String,
-    /// The faults that the machine could create, each with the tool for it.
+    /// The faults that the machine could inject, each with the method that it used.
     #[serde(default)]
     pub(crate) faults: Vec<String>,
     /// Seconds per chapter.
@@ -148,15 +149,15 @@ pub(crate) fn last(library: &Library) -> Option<Stamp> {
     serde_json::from_str(&text).ok()
 }
 
-/// The stamp of the last full run, if it used exactly these records and this commit.
+/// The stamp of the last full run, if it used the current records and the current commit.
 pub(crate) fn current(library: &Library) -> Option<Stamp> {
     let stamp = last(library)?;
     let here = library.commit()?;
     (stamp.commit == here && stamp.records == records(library)).then_some(stamp)
 }
 
-/// Why the last full run does not cover the pages that are built now. `changed` is true if git
-/// reports uncommitted changes.
+/// Explains why the book needs a new full verification, or returns `None` if it does not. `changed`
+/// is true if git reports uncommitted changes.
 pub(crate) fn lacking(stamp: Option<&Stamp>, changed: bool) -> Option<String> {
     let again = "run cargo xtask book verify --no-cache";
     match stamp {
@@ -177,7 +178,7 @@ pub(crate) fn changed(library: &Library, path: &str) -> Option<bool> {
     git(library, &["status", "--porcelain", "--", path]).map(|text| !text.is_empty())
 }
 
-/// Whether files may differ from the commit. If git cannot tell for a checkout, they may.
+/// Whether files may differ from the commit. Also true if `git status` fails in a checkout.
 pub(crate) fn dirty(library: &Library) -> bool {
     changed(library, ".").unwrap_or_else(|| library.commit().is_some())
 }

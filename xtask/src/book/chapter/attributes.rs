@@ -41,8 +41,7 @@ pub(crate) struct Attribute {
     pub(crate) value: Option<String>,
 }
 
-/// Splits the info string of a fence into its language and its attributes. Returns `None` if it has
-/// no braces.
+/// Parses the attributes in the info string of a fence. Returns `None` if the string has no braces.
 pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<Problem>> {
     let Some(open) = info.find('{') else { return Ok(None) };
     let one = |message: &str| vec![Problem::new(at.clone(), message)];

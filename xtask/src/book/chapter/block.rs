@@ -1,4 +1,4 @@
-//! The parts of a chapter as values.
+//! The data types of a parsed chapter.
 
 use std::time::Duration;
 
@@ -11,49 +11,50 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// File stem or name of the example; the key of its records.
+    /// The file name without `.md`, or the name of the example. The record file has the same name.
     pub(crate) name: String,
-    /// The nodes, time and machine features that it needs.
+    /// The nodes, time and machine features that the chapter needs.
     pub(crate) header: Header,
-    /// Its text.
+    /// The chapter's text.
     pub(crate) source: Source,
-    /// Its blocks in order.
+    /// The code blocks that have attributes, in order.
     pub(crate) blocks: Vec<Block>,
-    /// Every fence in order, including fences that are not blocks.
+    /// All fenced code blocks in order, with or without attributes.
     pub(crate) fences: Vec<Fence>,
 }
 
 /// A fenced code block, as written in the chapter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fence {
-    /// Its first line.
+    /// The location of the opening fence.
     pub(crate) at: At,
-    /// SHA-256 of its lines, head and body.
+    /// SHA-256 of the whole code block, including the fence lines.
     pub(crate) digest: String,
 }
 
-/// One fence with attributes.
+/// A fenced code block with attributes, such as `{node=h1 id=first}`.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
-    /// Its opening fence.
+    /// The location of the opening fence.
     pub(crate) at: At,
-    /// Indices in the chapter's lines of the opening and the closing fence.
+    /// The line indices of the opening and the closing fence.
     pub(crate) span: (usize, usize),
-    /// Language: the first word.
+    /// The language after the opening fence, such as `console`.
     pub(crate) language: String,
-    /// Stable key in the records. Only hidden blocks and files have none.
+    /// The `id` attribute, which identifies the block's record. It is optional for hidden blocks,
+    /// file blocks and blocks that run nothing.
     pub(crate) id: Option<String>,
-    /// SHA-256 of the fence, head and body.
+    /// SHA-256 of the whole code block, including the fence lines.
     pub(crate) digest: String,
     /// Whether the block runs but is folded away on the page.
     pub(crate) hide: bool,
-    /// The nodes or the machine where it acts.
+    /// The nodes or the machine that the block runs on.
     pub(crate) place: Place,
-    /// Its action.
+    /// The block's action.
     pub(crate) action: Action,
 }
 
-/// Where a block acts.
+/// Where a block runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     /// On the reader's machine. Only `cargo xtask ...` can run there.
@@ -62,7 +63,7 @@ pub(crate) enum Place {
     Nodes(Vec<String>),
     /// In every node.
     All,
-    /// Nowhere: a file that is only shown.
+    /// Nowhere, because the block is only displayed.
     Nowhere,
 }
 
@@ -71,7 +72,7 @@ pub(crate) enum Place {
 pub(crate) enum Action {
     /// Runs commands.
     Console(Console),
-    /// Shows a file of the repository and puts it into nodes.
+    /// Shows a file of the repository and optionally copies it to nodes.
     File(Shown),
     /// Draws the cluster from its live status.
     Topology {
@@ -87,12 +88,12 @@ pub(crate) enum Action {
     Made {
         /// The table or picture.
         made: Made,
-        /// Text under it.
+        /// Text under the table or picture.
         caption: String,
     },
     /// Shows the time and the program versions of the book's last verification. Runs nothing.
     Provenance,
-    /// Shown but not run, with the reason.
+    /// Shows the block without running it. The string gives the reason.
     NotRun(String),
 }
 
@@ -115,16 +116,16 @@ pub(crate) struct Console {
     pub(crate) stderr: Stderr,
     /// Width and height of the terminal, if the commands run on one.
     pub(crate) terminal: Option<(u16, u16)>,
-    /// The value that later commands can use.
+    /// Extracts a value from the output for use in later commands.
     pub(crate) capture: Option<Capture>,
 }
 
-/// A value that later commands of the chapter name as `${NAME}`.
+/// A value that later commands of the chapter refer to as `${NAME}`.
 #[derive(Clone, Debug)]
 pub(crate) struct Capture {
-    /// Upper-case letters, digits and underscores.
+    /// The variable name: upper-case letters, digits and underscores.
     pub(crate) name: String,
-    /// Finds the value with its only capture group.
+    /// A regular expression whose only capture group matches the value.
     pub(crate) regex: regex::Regex,
 }
 
@@ -145,7 +146,7 @@ pub(crate) enum Mode {
     Start(String),
     /// Sends a signal to the named command and shows all output since the block that started it.
     Stop {
-        /// The name.
+        /// The name that `bg=` gave to the background command.
         name: String,
         /// `INT` or `TERM`.
         signal: String,
@@ -172,11 +173,11 @@ pub(crate) struct Step {
     /// The command, with continuation lines joined by newlines. Empty in a block that stops a
     /// command.
     pub(crate) command: String,
-    /// Index in the chapter's lines where the command is.
+    /// The line index of the command.
     pub(crate) line: usize,
     /// The expected lines.
     pub(crate) expected: Vec<String>,
-    /// Index in the chapter's lines of the first expected line, or of the place for it.
+    /// The line index at which the expected output starts, even if that output is empty.
     pub(crate) first: usize,
     /// The expected exit code; `None` for any.
     pub(crate) exit: Option<i64>,
@@ -187,14 +188,14 @@ pub(crate) struct Step {
 pub(crate) struct Shown {
     /// Path from the repository's root.
     pub(crate) path: String,
-    /// Path in the node.
+    /// The destination path, if the file is copied to nodes.
     pub(crate) to: Option<String>,
     /// First and last line shown, counted from 1. `None` shows the whole file.
     pub(crate) lines: Option<(usize, usize)>,
 }
 
 impl Block {
-    /// Its name in messages: the id, or its place in the chapter.
+    /// The block's name in messages: its ID, or else its file path or line number.
     pub(crate) fn label(&self) -> String {
         self.id.clone().unwrap_or_else(|| match &self.action {
             Action::File(file) => file.path.clone(),
@@ -202,7 +203,7 @@ impl Block {
         })
     }
 
-    /// A text that names where it acts, such as `h1, h2`.
+    /// Describes where the block runs, for example `h1, h2`.
     pub(crate) fn place_name(&self) -> String {
         match &self.place {
             Place::Host => "host".to_owned(),

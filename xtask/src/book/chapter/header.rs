@@ -9,7 +9,7 @@ use crate::project::CHAPTER_HEADER;
 /// The keys of a header.
 pub(crate) const KEYS: [&str; 9] =
     ["language", "nodes", "voters", "agent", "cluster", "isolation", "needs", "timeout", "title"];
-/// The version of the syntax of headers and fences. Within a version, keywords are only added.
+/// The version of the syntax of headers and fences. Adding a keyword does not need a new version.
 pub(crate) const LANGUAGE: u8 = 1;
 /// The values of `agent`.
 const AGENTS: [(&str, Agents); 3] =
@@ -20,11 +20,11 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(90);
 /// How the agents of a chapter are started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Agents {
-    /// The nodes start them, with an empty graph.
+    /// Each node starts its agent with an empty graph.
     Running,
-    /// The nodes start them without a graph file, so that they follow deploys.
+    /// Each node starts its agent without a graph file, so that the agent applies deploys.
     Empty,
-    /// The chapter's blocks start them.
+    /// The chapter's blocks start the agents.
     Manual,
 }
 
@@ -42,9 +42,9 @@ impl Agents {
 /// How the cluster is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Making {
-    /// The runner creates it before the first block.
+    /// The runner creates the cluster before the first block.
     Fresh,
-    /// The chapter's own host blocks create it. The runner only removes it.
+    /// The chapter's own `host` blocks create the cluster. The runner only removes it.
     Page,
     /// There is no cluster: the chapter has nothing to run.
     Nothing,
@@ -75,7 +75,7 @@ impl Need {
         ("rate", Need::Rate),
     ];
 
-    /// Its name in a header.
+    /// The feature's name in a chapter header.
     pub(crate) fn name(self) -> &'static str {
         Need::ALL.iter().find(|(_, need)| *need == self).map_or("", |(name, _)| name)
     }
@@ -122,7 +122,7 @@ pub(crate) fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
             "nodes" => count(value).map(|n| header.nodes = n),
             "voters" => count(value).map(|n| voters = Some(n)),
             "agent" => word(value, &AGENTS).map(|agents| header.agents = agents),
-            // Two names for one setting: each chapter has a cluster of its own.
+            // `cluster` and `isolation` are two names for the same setting.
             "cluster" | "isolation" => {
                 word(value, &[("fresh", Making::Fresh), ("page", Making::Page)])
                     .map(|making| header.making = making)
@@ -146,7 +146,7 @@ pub(crate) fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
     }
     header.voters = voters.unwrap_or(header.nodes.min(5));
     if header.voters > header.nodes {
-        let text = format!("{} voters among {} nodes", header.voters, header.nodes);
+        let text = format!("`voters` ({}) exceeds `nodes` ({})", header.voters, header.nodes);
         problems.push(Problem::new(at.clone(), text));
     }
     if problems.is_empty() { Ok(header) } else { Err(problems) }
@@ -181,7 +181,7 @@ fn needs(value: &toml::Value) -> Result<Vec<Need>, String> {
 fn language(value: &toml::Value) -> Result<(), String> {
     match value.as_integer() {
         Some(version) if version == i64::from(LANGUAGE) => Ok(()),
-        _ => Err(format!("this tool reads version {LANGUAGE} of the language")),
+        _ => Err(format!("only chapter format {LANGUAGE} is supported")),
     }
 }
 
@@ -226,7 +226,7 @@ mod tests {
         for (line, expected) in [
             ("<!-- quorate: node = 3 -->", "unknown header key `node`; did you mean `nodes`?"),
             ("<!-- quorate: nodes = 31 -->", "header key `nodes`: expected a number from 1 to 30"),
-            ("<!-- quorate: nodes = 1, voters = 3 -->", "3 voters among 1 nodes"),
+            ("<!-- quorate: nodes = 1, voters = 3 -->", "`voters` (3) exceeds `nodes` (1)"),
             (
                 "<!-- quorate: agent = \"none\" -->",
                 "header key `agent`: expected auto or empty or manual",
@@ -237,7 +237,7 @@ mod tests {
                 "<!-- quorate: needs = [\"gain\"] -->",
                 "expected engine or partition or delay or loss or rate",
             ),
-            ("<!-- quorate: language = 2 -->", "this tool reads version 1 of the language"),
+            ("<!-- quorate: language = 2 -->", "only chapter format 1 is supported"),
             (
                 "<!-- quorate: cluster = \"page\", isolation = \"page\" -->",
                 "`cluster` and `isolation` mean the same; remove one",

@@ -65,7 +65,7 @@ pub(crate) fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem
     }
 }
 
-/// Checks that need all blocks of the chapter.
+/// Runs the checks that involve the header or several blocks.
 fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut running: BTreeMap<&str, &At> = BTreeMap::new();
@@ -86,14 +86,14 @@ fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
             }
         }
         if header.making == Making::Page && matches!(block.place, Place::Nodes(_) | Place::All) {
-            wrong("a chapter with cluster = \"page\" has host blocks only".into());
+            wrong("a chapter with cluster = \"page\" may run only `host` blocks".into());
         }
         let Action::Console(console) = &block.action else { continue };
         match &console.mode {
             Mode::Run => {}
             Mode::Start(name) => {
                 if let Some(before) = running.insert(name, &block.at) {
-                    wrong(format!("`{name}` is running already, since {before}"));
+                    wrong(format!("`{name}` is still running; it was started at {before}"));
                 }
             }
             Mode::Stop { name, .. } => {
@@ -107,7 +107,7 @@ fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
     problems
 }
 
-/// Ids that occur twice in the book. Such an id does not identify a single record.
+/// Reports block IDs that occur more than once in the book. Each ID must identify a single record.
 pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
     let mut seen: BTreeMap<&str, &At> = BTreeMap::new();
     let mut problems = Vec::new();
@@ -129,7 +129,7 @@ fn line_of(starts: &[usize], offset: usize) -> usize {
     starts.partition_point(|start| *start <= offset).saturating_sub(1)
 }
 
-/// Reads one fence. Returns `None` if the fence has no attributes of ours.
+/// Reads one fence. Returns `None` if the fence has no attributes.
 fn block(
     source: &Source,
     info: &str,
@@ -206,7 +206,7 @@ impl Reader<'_> {
             let foreign = console.steps.iter().any(|s| !s.command.starts_with("cargo xtask "));
             if foreign || console.mode != Mode::Run {
                 self.wrong(
-                    "a host block contains only `cargo xtask ...` commands that end by themselves",
+                    "a host block may run only `cargo xtask ...` commands that end by themselves",
                 );
             }
             if console.stderr != Stderr::Join || console.terminal.is_some() {
@@ -308,21 +308,21 @@ impl Reader<'_> {
             self.wrong("the body of a `file` block must be empty: the build copies the file");
         }
         if path.starts_with('/') || path.split('/').any(|part| part == "..") {
-            self.wrong("`file` is a path from the repository's root, without `..`");
+            self.wrong("`file` must be relative to the repository's root, without `..`");
         }
         let lines = self.text("lines").and_then(|text| {
             let found = range(&text);
             if found.is_none() {
-                self.wrong("`lines` is FIRST..LAST, from 1");
+                self.wrong("`lines` must be FIRST..LAST, counted from 1");
             }
             found
         });
         let to = self.text("to");
         if to.as_ref().is_some_and(|to| !to.starts_with('/')) {
-            self.wrong("`to` is an absolute path in the node");
+            self.wrong("`to` must be an absolute path in the node");
         }
         if to.is_some() && *place == Place::Nowhere {
-            self.wrong("`to` without `node=`");
+            self.wrong("`to` needs `node=`");
         }
         Action::File(Shown { path, to, lines })
     }
@@ -331,7 +331,7 @@ impl Reader<'_> {
     fn made(&mut self) -> Option<Made> {
         match (self.text("schema"), self.text("graph")) {
             (Some(_), Some(_)) => {
-                self.wrong("a block shows either a schema or a graph");
+                self.wrong("a block cannot have both `schema` and `graph`");
                 None
             }
             (Some(part), None) => Some(Made::Fields(part)),
@@ -353,7 +353,7 @@ impl Reader<'_> {
     fn console(&mut self) -> Action {
         let mode = match (self.text("bg"), self.text("stop")) {
             (Some(_), Some(_)) => {
-                self.wrong("a block cannot both start and stop something");
+                self.wrong("a block cannot have both `bg` and `stop`");
                 Mode::Run
             }
             (Some(name), None) => Mode::Start(name),
@@ -392,7 +392,7 @@ impl Reader<'_> {
         }
         let steps = self.steps(&mode, exit.unwrap_or(Some(0)));
         if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
-            self.wrong("`eventually`, `bg` and `stop` need a block of one command");
+            self.wrong("`eventually`, `bg` and `stop` need exactly one command");
         }
         Action::Console(Console {
             steps,
@@ -413,7 +413,7 @@ impl Reader<'_> {
         let number = |text: &str| text.parse().ok().filter(|n| (20..=300).contains(n));
         let size = text.split_once('x').and_then(|(w, h)| Some((number(w)?, number(h)?)));
         if size.is_none() {
-            self.wrong("`tty` is WIDTHxHEIGHT, each from 20 to 300");
+            self.wrong("`tty` must be WIDTHxHEIGHT, each from 20 to 300");
         }
         size
     }
@@ -424,7 +424,7 @@ impl Reader<'_> {
         let (name, regex) = text.split_once(':').unwrap_or((&text, ""));
         let good = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
         if name.is_empty() || !name.chars().all(good) {
-            self.wrong("`capture` is NAME:REGEX; a name is upper-case letters, digits and _");
+            self.wrong("`capture` must be NAME:REGEX; NAME may contain only A-Z, 0-9 and _");
             return None;
         }
         match regex::Regex::new(regex) {

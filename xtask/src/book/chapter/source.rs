@@ -14,9 +14,9 @@ pub(crate) type Read<'a> = &'a dyn Fn(&str) -> io::Result<String>;
 /// A chapter's text, line by line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
-    /// The lines without their ends.
+    /// The lines without line endings.
     pub(crate) lines: Vec<String>,
-    /// The file and line that each line comes from. As long as `lines`.
+    /// The file and line that each line comes from. There is one entry for each element of `lines`.
     pub(crate) origins: Vec<At>,
 }
 

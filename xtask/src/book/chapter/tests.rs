@@ -15,7 +15,7 @@ use crate::paths;
 
 const HEAD: &str = "<!-- quorate: nodes = 3 -->";
 
-/// A chapter of these lines under a good header; the first given line is line 2.
+/// Parses `text` as a chapter. A valid header is prepended, so `text` starts at line 2.
 pub(crate) fn chapter(text: &str) -> Result<Chapter, Vec<String>> {
     let lines: Vec<String> = [HEAD].into_iter().chain(text.lines()).map(str::to_owned).collect();
     let file: Arc<str> = Arc::from("c.md");
@@ -82,7 +82,7 @@ fn every_mistake_is_reported_with_its_line() {
         (block("node=h1", "$ ls"), "c.md:2: the block has no id"),
         (block("id=a", "$ ls"), "c.md:2: the block has neither `host` nor `node=`"),
         (block("host node=h1 id=a", "$ cargo xtask x"), "both `host` and `node=`"),
-        (block("host id=a", "$ rm -r /"), "a host block contains only `cargo xtask ...`"),
+        (block("host id=a", "$ rm -r /"), "a host block may run only `cargo xtask ...`"),
         (block("node=h4 id=a", "$ ls"), "c.md:2: no node `h4`: the chapter has h1 to h3"),
         (block("node=h1 id=A", "$ ls"), "id `A`: only a-z, 0-9 and - are allowed"),
         (block("node=h1 id=a", "ls"), "must start with `$ `"),
@@ -90,7 +90,7 @@ fn every_mistake_is_reported_with_its_line() {
         (block("node=h1 id=a timeout=5", "$ ls"), "attribute `timeout`: "),
         (block("node=h1 id=a match=exakt", "$ ls"), "`exakt`; did you mean `exact`?"),
         (block("node=h1 id=a eventually=5s exit=any", "$ ls"), "would match at once"),
-        (block("node=h1 id=a eventually=5s", "$ ls\n$ ls"), "need a block of one command"),
+        (block("node=h1 id=a eventually=5s", "$ ls\n$ ls"), "need exactly one command"),
         (block("node=h1 id=a", "$ ls\nx\n{{re: ( }}"), "c.md:5: bad regular expression"),
         (block("node=h1 id=a stop=x", "out"), "unknown bg name `x`"),
         (
@@ -105,9 +105,9 @@ fn every_mistake_is_reported_with_its_line() {
         ("```console {node=h1 id=a}\n$ ls\n".into(), "c.md:2: the fence is not closed"),
         ("- x\n  ```console {node=h1 id=a}\n  $ ls\n  ```\n".into(), "in the first column"),
         ("```yaml {file=a.yaml}\nx: 1\n```\n".into(), "the body of a `file` block must be empty"),
-        ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` without `node=`"),
+        ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` needs `node=`"),
         ("```yaml {file=../a.yaml}\n```\n".into(), "without `..`"),
-        ("```yaml {file=a.yaml lines=3..1}\n```\n".into(), "`lines` is FIRST..LAST"),
+        ("```yaml {file=a.yaml lines=3..1}\n```\n".into(), "`lines` must be FIRST..LAST"),
         ("<!-- quorate: nodes = 1 -->\n".into(), "c.md:2: a chapter header must be on the first"),
         ("x\n<!-- quorate: nodes = 1 -->\n".into(), "c.md:3: a chapter header must be on the"),
     ] {

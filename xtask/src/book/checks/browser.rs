@@ -27,7 +27,8 @@ const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 const PHONE: (u32, u32) = (390, 844);
 /// The size of a desktop window.
 const DESK: (u32, u32) = (1440, 900);
-/// The views of each page. The light and the dark view of a size are neighbours.
+/// The views of each page. Each dark view must directly follow the light view that it is compared
+/// with.
 const VIEWS: [View; 4] = [
     View { name: "phone-light", size: PHONE, phone: true, dark: false },
     View { name: "phone-dark", size: PHONE, phone: true, dark: true },
@@ -39,7 +40,7 @@ const LOOK: &str = include_str!("look.js");
 /// Maximum height of a screenshot. The rest of a longer page would show nothing new.
 const LOWEST: u64 = 6_000;
 
-/// The result of the script.
+/// The result of the [`LOOK`] script.
 #[derive(Debug, Default, Deserialize)]
 struct Looks {
     /// Elements that are wider than the screen and cannot be scrolled.
@@ -103,7 +104,8 @@ pub(crate) fn check(
     Ok(wrong)
 }
 
-/// Searches the book for a word that occurs only in recorded output. Returns what was tried.
+/// Searches the book for a word that occurs only in recorded output. Returns a description of the
+/// test for the summary line.
 fn search(
     tab: &mut Tab,
     library: &Library,
@@ -122,7 +124,7 @@ fn search(
     };
     let name = page.html();
     tab.go(&format!("{base}index.html?search={word}"))?;
-    // Only links in search results name the words to highlight on their target page.
+    // Recognise search results by `?highlight=`, which no other link has.
     let link = format!("a[href*=\"{name}?highlight=\"]");
     let comes = format!(
         "new Promise((done) => {{\
@@ -172,7 +174,7 @@ fn program() -> anyhow::Result<PathBuf> {
         .flat_map(|name| std::env::split_paths(&path).map(move |folder| folder.join(name)))
         .find(|file| file.is_file());
     found.ok_or_else(|| {
-        Exit::error(Exit::MISSING, "no Chromium on the search path. Debian: apt install chromium")
+        Exit::error(Exit::MISSING, "Chromium is not in PATH; on Debian, run: apt install chromium")
     })
 }
 
@@ -182,7 +184,7 @@ fn faults(looks: &Looks, events: &[Value], base: &str) -> Vec<String> {
     let said = events.iter().filter_map(said);
     let said = said.map(|line| format!("the browser's console says: {line}"));
     let asked = events.iter().filter_map(|event| asked(event, base));
-    wide.chain(said).chain(asked.map(|url| format!("it requests {url}"))).collect()
+    wide.chain(said).chain(asked.map(|url| format!("the page requests {url}"))).collect()
 }
 
 /// The text that an event writes to the console.
@@ -222,12 +224,17 @@ fn asked(event: &Value, base: &str) -> Option<String> {
     (!own).then(|| url.to_owned())
 }
 
-/// The first element that has another position in the dark view. Colours must not move anything.
+/// Reports the first element whose position differs between the light and the dark view. Colours
+/// must not move anything.
 fn moved(light: &[String], dark: &[String]) -> Option<String> {
     let at = light.iter().zip(dark).position(|(one, other)| one != other);
     let at = at.or((light.len() != dark.len()).then(|| light.len().min(dark.len())))?;
     let one = |places: &[String]| places.get(at).cloned().unwrap_or_else(|| "nothing".to_owned());
-    Some(format!("in the light theme it is {}, in the dark theme {}", one(light), one(dark)))
+    Some(format!(
+        "layout differs: the light theme has {}, the dark theme {}",
+        one(light),
+        one(dark)
+    ))
 }
 
 #[cfg(test)]
@@ -276,8 +283,8 @@ mod tests {
         let expected = [
             "wider than the screen: <pre> reaches 500",
             "the browser's console says: TypeError: x",
-            "it requests https://a.example/f.woff",
-            "it requests file:///etc/passwd",
+            "the page requests https://a.example/f.woff",
+            "the page requests file:///etc/passwd",
         ];
         assert_eq!(faults(&looks, &events, "file:///out/"), expected);
     }
@@ -290,7 +297,7 @@ mod tests {
         let difference = moved(&one, &two).expect("a difference");
         assert_eq!(
             difference,
-            "in the light theme it is <p> b 0 9 9 9, in the dark theme <p> b 0 8 9 9"
+            "layout differs: the light theme has <p> b 0 9 9 9, the dark theme <p> b 0 8 9 9"
         );
         assert!(moved(&one, &one[..1]).is_some_and(|text| text.ends_with("nothing")));
     }

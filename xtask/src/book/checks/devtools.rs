@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Time limit for an answer of the browser, also on a busy machine.
+/// Time limit for a response from the browser. It is long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The browser reads messages from file descriptor 3 and writes them to file descriptor 4.
 const PIPES: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null";
@@ -38,7 +38,7 @@ const FLAGS: [&str; 11] = [
 /// The size and colours in which a page is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct View {
-    /// Its name, for messages and files.
+    /// The view's name in messages and file names.
     pub(crate) name: &'static str,
     /// Width and height in CSS pixels.
     pub(crate) size: (u32, u32),
@@ -73,7 +73,7 @@ impl Tab {
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
-            .with_context(|| format!("{} does not start", program.display()))?;
+            .with_context(|| format!("cannot start {}", program.display()))?;
         let input = browser.stdin.take().context("the browser has no input")?;
         let output = browser.stdout.take().context("the browser has no output")?;
         let (sender, messages) = mpsc::channel();
@@ -178,7 +178,7 @@ impl Tab {
         self.messages.recv_timeout(PATIENCE).map_err(|_| {
             let log = std::fs::read_to_string(self.profile.path().join("log")).unwrap_or_default();
             let last = log.lines().last().unwrap_or("it printed nothing");
-            anyhow::anyhow!("the browser does not answer to {what}: {last}")
+            anyhow::anyhow!("no response from the browser for {what}: {last}")
         })
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn check(pages: &BTreeMap<String, String>, files: &BTreeSet<String>) 
             let full = if target.is_empty() { path.clone() } else { beside(path, target) };
             let full = if full.is_empty() { "index.html".to_owned() } else { full };
             if !files.contains(&full) {
-                wrong.push(format!("{path} links to {link}, which is not there"));
+                wrong.push(format!("{path} links to {link}, which does not exist"));
             } else if !anchor.is_empty()
                 && anchors.get(full.as_str()).is_some_and(|known| !known.contains(anchor))
             {
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn each_kind_of_link_defect_is_reported() {
         for (html, expected) in [
-            ("<a href=\"none.html\">", "a.html links to none.html, which is not there"),
+            ("<a href=\"none.html\">", "a.html links to none.html, which does not exist"),
             ("<a href=\"b/two.html#low\">", "b/two.html has no such anchor"),
             ("<a class=\"x\" href=\"#low\">", "a.html has no such anchor"),
             ("<script src=\"https://x.y/z.js\">", "loads https://x.y/z.js from another machine"),

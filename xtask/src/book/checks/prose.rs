@@ -1,8 +1,8 @@
-//! Checks that the commands and flags in a chapter's running text exist.
+//! Checks that the commands and flags in a chapter's prose exist.
 //!
-//! It checks only text in backticks that starts with the name of one of our programs, is the end of
-//! such a command, or is a flag. A flag must appear with its command. Otherwise, the text would
-//! still pass after the flag was renamed.
+//! Only text in backticks is checked: commands of `quorate` and `cargo xtask`, their subcommands,
+//! and flags. A page that mentions a flag must also mention its command, so that the check notices
+//! when the flag is renamed.
 
 use pulldown_cmark::{Event, Parser};
 
@@ -54,7 +54,8 @@ impl Programs {
         for (name, program) in self.each() {
             let Some(rest) = code.strip_prefix(name).filter(|rest| starts(rest)) else { continue };
             let words: Vec<&str> = rest.split_whitespace().collect();
-            // A command after `--` runs in a node, and can also be one of ours.
+            // A command after `--` runs in a node, and is checked too, because it may be a
+            // `quorate` command.
             let inner = words.iter().position(|word| *word == "--");
             let inner = inner.and_then(|at| self.judge(&words.get(at + 1..)?.join(" "), named));
             return program.wrong(&words).or(inner);
@@ -79,11 +80,11 @@ impl Programs {
         }
         let known: Vec<&str> =
             self.each().into_iter().flat_map(|(_, program)| program.all_flags()).collect();
-        Some(unknown("flag of ours", flag, &known))
+        Some(unknown("flag", flag, &known))
     }
 
-    /// The full command, if a text is only the end of one: a subcommand and an argument of it.
-    /// Without the program's name, this check would not notice a renamed subcommand.
+    /// Returns the full command if `code` omits the program name, as in `cluster size 3`. Such text
+    /// is rejected, because the check could not detect a renamed subcommand in it.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);
@@ -95,7 +96,7 @@ impl Programs {
     }
 }
 
-/// The full command, if a text is only the last word of a command on the page.
+/// Returns the full command if `code` is only the last word of a command on the page.
 fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     let verb = |one: &&Named<'_>| {
         let above = one.command.strip_suffix(code).unwrap_or_default();
@@ -109,7 +110,7 @@ fn starts(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(' ')
 }
 
-/// Reports commands and flags in a chapter's running text that do not exist.
+/// Reports unknown commands and flags in a chapter's prose.
 pub(crate) fn check(chapter: &Chapter, programs: &Programs) -> Vec<Problem> {
     let codes = codes(chapter);
     let blocks = chapter.blocks.iter();
@@ -195,13 +196,14 @@ mod tests {
         let seen: Vec<String> =
             check(&chapter, &programs()).iter().map(ToString::to_string).collect();
         let parts = [
-            ":5: the text names upp, and there is no such verb; up?",
-            ":5: the text names --node, and there is no such flag of ours; --nodes?",
-            ":6: the text names sizes, and there is no such verb; size?",
-            ":7: the text names --hostnam, and there is no such flag of `run`; --hostname?",
-            ":8: the text names runn, and there is no such verb; run?",
+            ":5: the text names upp, but there is no such subcommand; did you mean up?",
+            ":5: the text names --node, but there is no such flag; did you mean --nodes?",
+            ":6: the text names sizes, but there is no such subcommand; did you mean size?",
+            ":7: the text names --hostnam, but there is no such flag of `run`; did you mean \
+             --hostname?",
+            ":8: the text names runn, but there is no such subcommand; did you mean run?",
             "`cluster size 3` without its program; write `quorate cluster size 3`",
-            ":10: the text names yamll, and there is no such verb; yaml?",
+            ":10: the text names yamll, but there is no such subcommand; did you mean yaml?",
         ];
         assert_eq!(seen.len(), parts.len(), "{seen:#?}");
         for (text, part) in seen.iter().zip(parts) {
@@ -244,8 +246,7 @@ mod tests {
         ] {
             assert_eq!(seen(text), Vec::<String>::new(), "{text}");
         }
-        // The same result as after a rename in the intended command: only other commands have the
-        // flag.
+        // Only unrelated commands have the flag, as if it had been renamed in the intended command.
         let ends =
             "--no-wait, but no command on this page has this flag; write it with its command";
         for text in

@@ -19,7 +19,7 @@ const WILDCARD: &str = "[..]";
 struct Text {
     /// The anchor. `None` for files and hidden blocks.
     id: Option<String>,
-    /// The line above the block. The line on the page must contain the expected line.
+    /// The heading above the block. The expected heading may be a substring of the real heading.
     place: String,
     /// The text itself.
     text: String,
@@ -53,7 +53,7 @@ pub(crate) fn differing(
         if let Some(what) = unlike(wanted, there) {
             found.push(format!("block {} ({}) {what}", block.label(), block.at));
         }
-        // A program may print the same characters. In that case, the record contains them.
+        // Allow `[..]` if the record contains it, because the program then really printed it.
         let printed = wanted.text.contains(WILDCARD);
         if matches!(block.action, Action::Console(_)) && there.text.contains(WILDCARD) && !printed {
             found.push(format!("block {} ({}) shows {WILDCARD}", block.label(), block.at));

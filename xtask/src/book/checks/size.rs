@@ -1,4 +1,5 @@
-//! Minimum contents of a whole book, so that a run that verifies nothing does not succeed.
+//! Checks that a book has enough runnable content, so that a run that verifies nothing does not
+//! succeed.
 
 use crate::book::chapter::block::{Action, Chapter};
 use crate::book::records::compare::recorded;
@@ -6,13 +7,13 @@ use crate::book::records::compare::recorded;
 /// Limits for the contents of a book: mostly minimums, and two maximums.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Chapters that run something.
+    /// Minimum number of chapters with recorded output.
     chapters: usize,
-    /// Blocks that run commands.
+    /// Minimum number of blocks that run commands.
     run: usize,
-    /// Blocks that expect a failure.
+    /// Minimum number of blocks that expect a failure.
     failures: usize,
-    /// Blocks that wait for something.
+    /// Minimum number of blocks with `eventually`.
     waits: usize,
     /// Maximum percentage of blocks that are shown but not run.
     not_run_percent: usize,
@@ -29,7 +30,7 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The limits for any other book. It must at least run something.
+/// The limits for any other book. Such a book must run at least one block.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,

@@ -9,9 +9,9 @@ use crate::project::AGENT;
 /// The arguments of a program or of one of its subcommands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verbs {
-    /// Its subcommands.
+    /// The subcommands by name.
     pub(crate) below: BTreeMap<String, Verbs>,
-    /// Its flags, and whether each takes a value.
+    /// The flags, and whether each takes a value.
     pub(crate) flags: BTreeMap<String, bool>,
 }
 
@@ -20,14 +20,14 @@ pub(crate) struct Verbs {
 pub(crate) struct Named<'a> {
     /// The full command, with the program.
     pub(crate) command: String,
-    /// Its arguments.
+    /// The flags and subcommands that this command accepts.
     pub(crate) verbs: &'a Verbs,
 }
 
-/// Every command has this flag, so nobody can rename it.
+/// The help flag. Every command has it, so prose may mention it without a command.
 pub(crate) const HELP: &str = "--help";
 
-/// The options in one state of the completions: the flags, and those of them that take a value.
+/// The flags of each subcommand in the completion script, and the flags that take a value.
 #[derive(Default)]
 struct Options<'a> {
     flags: BTreeMap<&'a str, BTreeSet<&'a str>>,
@@ -35,7 +35,7 @@ struct Options<'a> {
 }
 
 impl Verbs {
-    /// Reads the toolkit's own command line.
+    /// Builds the tree from the toolkit's clap definition.
     pub(crate) fn of_command(command: &clap::Command) -> Verbs {
         let mut verbs = Verbs::default();
         verbs.add(command, &BTreeMap::new());
@@ -61,8 +61,8 @@ impl Verbs {
         }
     }
 
-    /// Reads the output of `quorate completions bash`: the transitions between states, and the
-    /// options in each state.
+    /// Builds the tree from the output of `quorate completions bash`. That script is a state
+    /// machine with one state per subcommand, and lists the flags of each state.
     pub(crate) fn of_completions(text: &str) -> Verbs {
         let mut steps: Vec<(&str, &str, &str)> = Vec::new();
         let mut options = Options::default();
@@ -181,7 +181,7 @@ impl Verbs {
             let plain = word.chars().all(|c| c.is_ascii_lowercase() || c == '-');
             if deepest && plain && !here.below.is_empty() {
                 let known: Vec<&str> = here.below.keys().map(String::as_str).collect();
-                return Some(unknown("verb", word, &known));
+                return Some(unknown("subcommand", word, &known));
             }
             deepest = false;
         }
@@ -196,7 +196,9 @@ fn quoted<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 /// The message for a word that is not in `known`.
 pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> String {
     match problem::nearest(word, known) {
-        Some(near) => format!("the text names {word}, and there is no such {what}; {near}?"),
-        None => format!("the text names {word}, and there is no such {what}"),
+        Some(near) => {
+            format!("the text names {word}, but there is no such {what}; did you mean {near}?")
+        }
+        None => format!("the text names {word}, but there is no such {what}"),
     }
 }

@@ -3,7 +3,7 @@
 
 use super::topology::escape;
 
-/// The CSS class for each supported number of an escape sequence.
+/// The CSS class for each supported ANSI colour or style code.
 const CLASSES: [(u8, &str); 19] = [
     (1, "bold"),
     (2, "faint"),

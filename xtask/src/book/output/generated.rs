@@ -52,7 +52,8 @@ impl Made {
                      <th>meaning</th></tr></thead><tbody>{rows}</tbody></table>\n\n"
                 )
             }
-            // A separate image, because the styles of an inline SVG would apply to the whole page.
+            // Embed the SVG as an `<img>`, because the styles of an inline SVG would apply to the
+            // whole page.
             Made::Graph(_) => format!(
                 "<figure class=\"graph\" id=\"{id}\"><img alt=\"{caption}\" \
                  src=\"data:image/svg+xml;base64,{}\"><figcaption>{caption}</figcaption></figure>\
@@ -86,7 +87,8 @@ fn marked(text: &str) -> String {
         .collect()
 }
 
-/// The table of a part, with one line for each field: name, type and meaning, separated by tabs.
+/// The table for a part of the schema, with one line for each field: name, type and meaning,
+/// separated by tabs.
 fn fields(part: &str, schema: &str) -> Result<Vec<String>, String> {
     let schema: Value = serde_json::from_str(schema).map_err(|why| why.to_string())?;
     let definitions = &schema["$defs"];
@@ -111,7 +113,7 @@ fn fields(part: &str, schema: &str) -> Result<Vec<String>, String> {
     Ok(lines)
 }
 
-/// The properties of a definition, also where it has several forms.
+/// The properties of a schema definition and of its `anyOf` alternatives.
 fn maps(definition: &Value) -> Vec<&serde_json::Map<String, Value>> {
     let forms = definition["anyOf"].as_array().into_iter().flatten();
     std::iter::once(definition)

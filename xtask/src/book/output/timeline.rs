@@ -1,8 +1,8 @@
-//! The timeline of a convergence: when each resource of each node reached its state, and what was
-//! done to the cluster in between.
+//! Draws a timeline that shows when each resource reached its state, and when `host` blocks ran.
+//! Each node has its own row, called a lane.
 //!
-//! The times are those of the recorded run. A comparison with another run ignores them, but needs
-//! the same nodes, resources, states and events.
+//! The picture shows the times of the recorded run. When two runs are compared, times are ignored,
+//! but nodes, resources, states and events must match.
 
 use std::fmt::Write as _;
 
@@ -10,14 +10,15 @@ use serde_json::Value;
 
 use super::topology::escape;
 
-/// Width of the picture, in its own units. The names of the lanes are on the left.
+/// Width of the picture, in SVG units. The names of the lanes are on the left.
 const WIDTH: f64 = 400.0;
 const NAMES: f64 = 32.0;
 /// Height of a lane.
 const LANE: f64 = 34.0;
 
-/// Describes the status of each node and the changes to the cluster as lines for the record.
-/// `events` have milliseconds of Unix time. The lines have milliseconds since the first time.
+/// Describes the status of each node and the changes to the cluster as lines for the record. The
+/// times in `events` are Unix times in milliseconds. The returned times are milliseconds since the
+/// earliest entry.
 pub(crate) fn describe(
     statuses: &[(String, Option<Value>)],
     events: &[(u64, String)],
@@ -61,7 +62,7 @@ fn timeless(line: &str) -> String {
     words.map(|(_, word)| word).collect::<Vec<_>>().join(" ")
 }
 
-/// A mark or an event in the picture.
+/// A resource's state change (a mark) or a `host` block (an event) in the picture.
 struct Drawn<'a> {
     lane: Option<usize>,
     at: f64,
@@ -84,7 +85,8 @@ fn read<'a>(lines: &'a [String], lanes: &[&str]) -> Vec<Drawn<'a>> {
     lines.iter().filter_map(drawn).collect()
 }
 
-/// The picture, with the colours of the page's style sheet. Equal lines give equal bytes.
+/// Renders recorded lines as SVG. The output is deterministic, and the page's style sheet sets its
+/// colours.
 pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     let lanes: Vec<&str> = lines.iter().filter_map(|line| line.strip_prefix("lane ")).collect();
     let drawn = read(lines, &lanes);

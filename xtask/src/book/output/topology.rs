@@ -1,4 +1,5 @@
-//! The picture of a cluster: converts the status of its nodes to recorded lines, and those to SVG.
+//! Draws a cluster: records the status of its nodes as lines of text, and renders these lines as
+//! SVG.
 
 use std::collections::BTreeMap;
 use std::f64::consts::TAU;
@@ -18,11 +19,11 @@ struct Node {
 /// The state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Its agent answers.
+    /// The node's agent answers.
     Up,
     /// The node runs, but no agent answers in it.
     NoAgent,
-    /// It does not run.
+    /// The node is not running.
     Down,
 }
 
@@ -35,7 +36,7 @@ impl State {
         }
     }
 
-    /// Its name in the record.
+    /// The state's name in the record.
     fn word(self) -> &'static str {
         match self {
             State::Up => "up",
@@ -83,8 +84,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     lines
 }
 
-/// Pairs of running nodes that report each other's member as unreachable. Each of the two must
-/// reach some member: a node that reaches none has no running etcd.
+/// Pairs of running nodes that report each other's member as unreachable. A node that reaches no
+/// member at all is skipped, because its own etcd is not running.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();
@@ -123,7 +124,8 @@ pub(crate) fn fits(then: &[String], now: &[String]) -> bool {
     same(then, now) || same(then, &now.iter().map(older).collect::<Vec<_>>())
 }
 
-/// Whether these two nodes cannot reach each other. They must be in the order of the nodes.
+/// Whether these two nodes cannot reach each other. `one` must come before `other` in the node
+/// list.
 fn is_cut(lines: &[String], one: &Node, other: &Node) -> bool {
     lines.iter().any(|line| *line == format!("cut {} {}", one.host, other.host))
 }
@@ -139,14 +141,15 @@ fn read(lines: &[String]) -> Vec<Node> {
     lines.iter().filter_map(node).collect()
 }
 
-/// Half the width of the picture, in its own units.
+/// Half the width of the picture, in SVG units.
 const CENTRE: f64 = 200.0;
 /// Distance of the nodes from the centre.
 const RADIUS: f64 = 130.0;
 /// Size of a node.
 const DISC: f64 = 34.0;
 
-/// The picture, coloured by the page's style sheet. The same lines give the same bytes.
+/// Renders recorded lines as SVG. The output is deterministic, and the page's style sheet sets its
+/// colours.
 pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     let nodes = read(lines);
     let place = |index: usize| {
@@ -177,7 +180,8 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     }
     for (index, node) in nodes.iter().enumerate() {
         let (x, y) = place(index);
-        // The role is on the outer side of the node, because the links are on the inner side.
+        // Put the role label on the outer side of the node, because the links are on the inner
+        // side.
         let side = if y <= CENTRE + 1.0 { -1.0 } else { 1.0 };
         let mut class = String::from("node");
         let (more, role) = match (node.state, node.leader) {

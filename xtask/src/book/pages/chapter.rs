@@ -11,8 +11,8 @@ use crate::book::records::{BlockRecord, ChapterRecord, FileRecord, StepRecord, c
 use crate::book::runner::redact::Rules;
 use crate::project::CHAPTER_HEADER;
 
-/// Replaces the tables of a `provenance` block if there was no full run of this commit and these
-/// records.
+/// The text that a `provenance` block shows if the current commit and records have not been fully
+/// verified.
 const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked again for the \
     commit of this book.\n\n";
 
@@ -20,15 +20,16 @@ const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not check
 pub(crate) struct Sources<'a> {
     /// The chapter's record.
     pub(crate) record: &'a ChapterRecord,
-    /// The current texts of the files that it shows.
+    /// The current texts of the files that the chapter shows.
     pub(crate) files: &'a BTreeMap<String, FileRecord>,
-    /// The rules, to mark placeholders.
+    /// The redaction rules, used to highlight placeholders.
     pub(crate) rules: &'a Rules,
     /// The last full run, if it used these records and this commit.
     pub(crate) stamp: Option<&'a Stamp>,
 }
 
-/// The page as Markdown with HTML. Fails with all differences between the chapter and its record.
+/// The page as Markdown with HTML. If the chapter differs from its record, the error lists all
+/// differences.
 pub(crate) fn page(
     chapter: &Chapter,
     sources: &Sources<'_>,
@@ -102,8 +103,8 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
     let chapters = chapters.map(|(name, took)| row((name.clone(), format!("{took:.1} s"))));
     format!(
         "{}{}",
-        table("<tr><th>what</th><th>which</th></tr>", rows.into_iter().map(row).collect()),
-        table("<tr><th>chapter</th><th>its commands took</th></tr>", chapters.collect()),
+        table("<tr><th>item</th><th>value</th></tr>", rows.into_iter().map(row).collect()),
+        table("<tr><th>chapter</th><th>duration</th></tr>", chapters.collect()),
     )
 }
 
@@ -147,7 +148,7 @@ fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
     }
 }
 
-/// A block, below a line that says where it acts.
+/// Renders a code block with a heading that says where it ran.
 fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
     let id = if id.is_empty() { String::new() } else { format!(" id=\"{}\"", escape(id)) };
     // Terminal output keeps its own colours and gets no syntax highlighting.
@@ -155,14 +156,15 @@ fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
         "console" | "text" | "" => "nohighlight".to_owned(),
         language => format!("language-{}", escape(language)),
     };
-    // `<pre` must start its own line. Otherwise, the text could not contain blank lines.
+    // `<pre` must start its own line. Otherwise, Markdown would end the HTML block at the first
+    // blank line.
     format!(
         "<div class=\"where\"{id}>{place}</div>\n\n\
          <pre class=\"recorded\"><code class=\"{class}\">{text}</code></pre>\n\n"
     )
 }
 
-/// Hidden blocks, which run but are folded away.
+/// Renders hidden blocks as a collapsed section.
 fn hidden(blocks: &[&Block]) -> String {
     let steps = if blocks.len() == 1 { "step" } else { "steps" };
     let bodies: String = blocks.iter().map(|block| setup(block)).collect();
@@ -192,7 +194,7 @@ fn setup(block: &Block) -> String {
     pre("", &escape(&block.place_name()), "text", &commands(lines.join("\n").lines()))
 }
 
-/// Commands that have no output. Long ones wrap.
+/// Renders commands without their output. Long lines wrap.
 fn commands<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let line = |line: &str| match line {
         "" => String::new(),
@@ -246,8 +248,8 @@ fn marked(line: &str, rules: &Rules) -> String {
     for found in rules.placeholder().find_iter(line) {
         html.push_str(&escape(&line[done..found.start()]));
         html.push_str(&format!(
-            "<span class=\"redacted\" title=\"differs from run to run; the same number is the same \
-             value\">{}</span>",
+            "<span class=\"redacted\" title=\"differs from run to run; placeholders with the same \
+             number stand for the same value\">{}</span>",
             found.as_str()
         ));
         done = found.end();

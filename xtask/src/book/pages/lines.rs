@@ -4,7 +4,7 @@
 
 /// The width of the terminals on which help texts are recorded.
 const TERMINAL: usize = 80;
-/// The longest row of a table that fits on a page of a desktop.
+/// The longest row of a table that fits on a desktop screen, in characters.
 const ROW: usize = 90;
 /// If a text starts to the right of this column, its wrapped lines are not aligned with it. They
 /// begin at the start of the line.
@@ -61,9 +61,9 @@ pub(super) fn is_help(command: &str) -> bool {
     command.split_whitespace().last().is_some_and(|word| ["-h", "--help"].contains(&word))
 }
 
-/// Whether a help text was wrapped between two lines: the first word of the next line had no room
-/// on this one, and the next line starts where wrapped text does. `first` is the line where the
-/// text began, and `start` is the place of the text in it.
+/// Whether `next` continues a wrapped `line` of a help text. It does if its first word did not fit
+/// on `line` and its indentation matches. The wrapped text begins in the line `first`, at offset
+/// `start`.
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);

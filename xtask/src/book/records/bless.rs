@@ -1,6 +1,7 @@
 //! Writes new output into the chapters. Expected lines that still match stay as they are.
 //!
-//! It never accepts another exit code: the author has to write whether a failure is expected.
+//! An unexpected exit code is never accepted automatically. The author must add `exit=` to the
+//! block.
 
 use std::collections::BTreeMap;
 
@@ -119,8 +120,8 @@ pub(crate) fn record(
     ChapterRecord { blocks, chapter, fences, files, schema: SCHEMA }
 }
 
-/// The fences that may be recorded: those that are recorded already, were run now, or need no run.
-/// Other fences are reported as differences until the chapter is run.
+/// The digests of the code blocks that are already recorded, have just run, or need no run. All
+/// other code blocks are reported as differences until the chapter runs.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {

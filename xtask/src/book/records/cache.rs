@@ -33,20 +33,20 @@ pub(crate) struct Cache {
 /// A chapter that passed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Known {
-    /// The digest of everything that its result depends on.
+    /// The digest of everything that the chapter's result depends on.
     key: String,
     /// The redaction rules that fired.
     pub(crate) fired: Vec<String>,
 }
 
-/// The things that chapters depend on besides their own text and files.
+/// The inputs that chapters depend on besides their own text and files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Around {
     /// The text of the redaction rules.
     pub(crate) rules: String,
     /// The key of the nodes' image.
     pub(crate) image: String,
-    /// Digest of this program, because host blocks run it.
+    /// Digest of the xtask binary, which `host` blocks run.
     pub(crate) toolkit: String,
 }
 
@@ -70,8 +70,9 @@ pub(crate) fn key(
 }
 
 impl Cache {
-    /// Reads the cache. It is empty if it cannot be read. In CI, it is also empty if another run of
-    /// `cargo xtask test` wrote it, so that the runs of several people do not mix.
+    /// Reads the cache file, or returns an empty cache if that fails. In CI, only a file from the
+    /// current run of `cargo xtask test` is used, so that one run never relies on the results of
+    /// another.
     pub(crate) fn load(folder: &Path) -> Cache {
         let test_run = std::env::var(TEST_RUN).ok();
         let text = fs::read_to_string(folder.join(FILE)).unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::book::problem::At;
 /// The output of a block in this run, redacted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// The results of its commands. Later commands are missing if one failed.
+    /// The results of the block's commands, up to the first command that failed.
     pub(crate) steps: Vec<StepRecord>,
     /// Redaction rules that fired.
     pub(crate) rules: BTreeSet<String>,
@@ -23,12 +23,12 @@ pub(crate) struct Seen {
     pub(crate) trouble: Option<String>,
 }
 
-/// One difference.
+/// A difference between a chapter and its output or record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drift {
     /// The line of the chapter or file that differs.
     pub(crate) at: At,
-    /// The block's name, or the file's.
+    /// The name of the block or file.
     pub(crate) label: String,
     /// Text after the label: where the block ran, its exit code, its time, or the problem.
     pub(crate) what: String,
@@ -252,7 +252,7 @@ fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) 
     None
 }
 
-/// The place where the recorded lines no longer match the text, if there is one.
+/// A diff between a block's record and its text in the chapter. Empty if they match.
 fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<String> {
     let Action::Console(console) = &block.action else { return Vec::new() };
     let mut diff = Vec::new();

@@ -1,7 +1,7 @@
 //! The recorded output of each block, checked in as `book/verified/CHAPTER.json`.
 //!
 //! A record holds no date, host, duration or digest of a program, since those change with each run.
-//! Keep the fields below in alphabetical order, because they determine the order of the keys.
+//! Keep the fields below in alphabetical order, because they determine the order of the JSON keys.
 
 pub(crate) mod bless;
 pub(crate) mod cache;
@@ -29,11 +29,11 @@ pub(crate) struct ChapterRecord {
     pub(crate) blocks: Vec<BlockRecord>,
     /// The chapter's name.
     pub(crate) chapter: String,
-    /// Digests of all its fences in order, including fences that are hidden or only shown.
+    /// Digests of all code blocks in order, including blocks that are hidden or only shown.
     pub(crate) fences: Vec<String>,
-    /// Every file that it shows or uploads, by path.
+    /// Every file that the chapter shows or uploads, by path.
     pub(crate) files: BTreeMap<String, FileRecord>,
-    /// [`SCHEMA`].
+    /// The version of the file format; see [`SCHEMA`].
     pub(crate) schema: u32,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct BlockRecord {
     pub(crate) fence: String,
     /// The block's id.
     pub(crate) id: String,
-    /// Where it ran.
+    /// Where the block ran.
     pub(crate) node: String,
     /// Digest of the steps, to detect edits by hand.
     pub(crate) output: String,
@@ -59,14 +59,14 @@ pub(crate) struct BlockRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StepRecord {
-    /// Its output after redaction, including colours, if it ran on a terminal.
+    /// The redacted output with colours. Empty unless the command ran on a terminal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) coloured: Vec<String>,
     /// The command as written in the chapter.
     pub(crate) command: String,
-    /// Its exit code.
+    /// The command's exit code.
     pub(crate) exit: i64,
-    /// Its output after redaction.
+    /// The redacted output.
     pub(crate) lines: Vec<String>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct StepRecord {
 pub(crate) struct FileRecord {
     /// SHA-256 of the whole file.
     pub(crate) digest: String,
-    /// Its lines, to show a diff when the file changes.
+    /// The file's lines, kept to show a diff when the file changes.
     pub(crate) lines: Vec<String>,
 }
 
@@ -89,7 +89,7 @@ impl FileRecord {
 }
 
 impl BlockRecord {
-    /// The correct value of `output`.
+    /// Computes the digest for the `output` field.
     pub(crate) fn output_digest(steps: &[StepRecord]) -> String {
         let parts = steps.iter().flat_map(|step| {
             let head = format!("{}\u{0}{}", step.command, step.exit);
@@ -107,8 +107,8 @@ pub(crate) fn parse(text: &str) -> Result<ChapterRecord, String> {
         Ok(record)
     } else {
         Err(format!(
-            "schema {}, but this tool needs {SCHEMA}; record the chapter again with cargo xtask \
-             book bless",
+            "the record has schema {}, but this tool needs {SCHEMA}; record the chapter again with \
+             cargo xtask book bless",
             record.schema
         ))
     }

@@ -20,7 +20,7 @@ struct Clean {
     files: BTreeMap<String, FileRecord>,
 }
 
-/// A place where something can be changed.
+/// A command or output line that a test can change.
 struct Spot<'a> {
     clean: &'a Clean,
     block: usize,
@@ -104,7 +104,7 @@ impl<'a> Spot<'a> {
         &record.steps[self.step].lines
     }
 
-    /// The expected lines that match only themselves, one spot each.
+    /// The expected lines without wildcards, each as a `Spot`.
     fn literal(self) -> Vec<Spot<'a>> {
         let plain = |line: &String| line != "..." && !line.contains("[..]") && !line.contains("{{");
         let exact = self.console().how == Match::Exact && self.step().expected == self.got();
@@ -115,7 +115,7 @@ impl<'a> Spot<'a> {
         (0..count).filter(full).map(|line| Spot { clean, block, step, line }).collect()
     }
 
-    /// The expected lines that can match other text too, one spot each.
+    /// The expected lines with wildcards, each as a `Spot`.
     fn wild(self) -> Vec<Spot<'a>> {
         let Spot { clean, block, step, .. } = self;
         let open = |line: &String| line == "..." || line.contains("[..]");
@@ -125,7 +125,7 @@ impl<'a> Spot<'a> {
         found.map(|line| Spot { clean, block, step, line }).collect()
     }
 
-    /// The difference that is reported if this step produces something else.
+    /// The difference that is reported after `change` has altered this step's result.
     fn judged(&self, change: impl Fn(&mut super::StepRecord)) -> Option<Drift> {
         let mut seen = self.clean.seen(self.block())?;
         change(&mut seen.steps[self.step]);
@@ -144,7 +144,7 @@ fn library() -> Vec<Clean> {
     pages.into_iter().map(clean).filter(|one| !one.record.blocks.is_empty()).collect()
 }
 
-/// A changed message of the agent.
+/// Changes a line of the agent's output.
 fn message(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let drift = spot.judged(|step| {
@@ -157,7 +157,7 @@ fn message(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("message {wanted}")
 }
 
-/// Another exit code.
+/// Changes the exit code of a command.
 fn exit(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let drift = spot.judged(|step| step.exit += 1);
@@ -167,7 +167,7 @@ fn exit(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("exit code {wanted}")
 }
 
-/// A renamed flag in a command.
+/// Renames a flag in a command.
 fn flag(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let (clean, block) = (spot.clean, spot.block());
@@ -179,7 +179,7 @@ fn flag(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("flag {}", block.at)
 }
 
-/// A changed line of a file that the page shows.
+/// Changes a line of a file that the page shows.
 fn file(spots: &[(&Clean, String, usize)], dice: &mut Dice) -> String {
     let (clean, path, line) = dice.pick(spots);
     let mut files = clean.files.clone();
@@ -196,7 +196,7 @@ fn file(spots: &[(&Clean, String, usize)], dice: &mut Dice) -> String {
     format!("file {path}:{}", line + 1)
 }
 
-/// A redaction rule whose placeholder has another name.
+/// Renames the placeholder of a redaction rule.
 fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let drift = spot.judged(|step| {
@@ -209,8 +209,8 @@ fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("rule {wanted}")
 }
 
-/// A wildcard that was replaced by plain text. The text then differs from the record and from the
-/// output of a run.
+/// Replaces a wildcard with plain text. The text then differs from the record and from the output
+/// of a run.
 fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let (clean, at) = (spot.clean, spot.step().first + spot.line);
@@ -271,8 +271,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     assert_eq!(reported.len(), CHANGES);
 }
 
-/// Ten changes of other kinds than the forty above. Each function returns a description of its
-/// change, and panics if the change is not reported.
+/// Ten more kinds of changes. Each function returns a description of its change, and panics if the
+/// change is not reported.
 mod afterwards {
     use super::*;
     use crate::book::checks::links;
@@ -328,7 +328,7 @@ mod afterwards {
         format!("two lines swapped {}", drift.at)
     }
 
-    /// One letter in the other case.
+    /// A lower-case letter that became upper-case.
     pub(crate) fn capital(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let small = |spot: &&Spot<'_>| spot.got()[spot.line].contains(char::is_lowercase);
         let spots: Vec<&Spot<'_>> = literal.iter().filter(small).collect();

@@ -1,12 +1,12 @@
-//! Writes printed lines into a chapter so that they are read as output. Lines that have another
-//! meaning in Markdown become patterns: `{{re: [$]}} ls` is the printed line `$ ls`.
+//! Escapes command output before it is written into a chapter. Text that the chapter parser would
+//! treat as syntax becomes a pattern: for example, `$ ls` becomes `{{re: [$]}} ls`.
 
-/// The fence that lines are written into: its marker, and how its body is read.
+/// Describes the code block that the output is written into.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Frame<'a> {
     /// The backquotes or tildes that open and close the fence.
     pub(crate) mark: &'a str,
-    /// Whether lines of its body can be commands.
+    /// Whether the parser treats lines that start with `$ ` as commands in this block.
     pub(crate) commands: bool,
 }
 
@@ -23,7 +23,8 @@ pub(crate) fn printed(line: &str) -> String {
         } else if rest.starts_with("{{re:") || rest.starts_with("{{#") {
             ("{", "{{re: [{]}}".to_owned())
         } else if first.is_control() && first != '\t' {
-            // Control characters can end a line, and tools treat text that contains them as binary.
+            // Escape control characters, because they can end a line, and tools treat text that
+            // contains them as binary.
             (&rest[..first.len_utf8()], format!("{{{{re: \\x{:02x}}}}}", u32::from(first)))
         } else {
             (&rest[..first.len_utf8()], first.to_string())
@@ -34,8 +35,8 @@ pub(crate) fn printed(line: &str) -> String {
     text
 }
 
-/// Converts the output of one command to expected lines. None of them is read as a command, a
-/// continuation line, an exit code or the end of the fence.
+/// Converts the output of one command to expected lines. Escapes each line that the parser would
+/// mistake for a command, a continuation line, an exit code or the end of the fence.
 pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
     let last = lines.len().saturating_sub(1);
     let written = |(at, line): (usize, String)| {

@@ -19,8 +19,8 @@ struct Kept {
 }
 
 impl Kept {
-    /// Changes the chapter's text and returns the differences to its record. Returns nothing if the
-    /// new text is not a valid chapter, because a build rejects such a text too.
+    /// Changes the chapter's text and returns the differences from its record. Returns `None` if
+    /// the new text is not a valid chapter, because a build rejects such a text too.
     fn drifts_after(&self, change: impl Fn(&mut Source)) -> Option<(Chapter, Vec<Drift>)> {
         let mut source = self.chapter.source.clone();
         change(&mut source);

@@ -75,7 +75,8 @@ fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) ->
     done
 }
 
-/// The last line of a here-document, and whether the shell leaves the lines before it unexpanded.
+/// Parses the delimiter of a here-document. Also returns whether the delimiter is quoted, which
+/// disables expansion.
 fn here_document(after: &str) -> Option<(String, bool)> {
     let word = after.trim_start_matches(['-', ' ']);
     let word = word.split(|c: char| c.is_whitespace() || ";|&<>()".contains(c)).next()?;

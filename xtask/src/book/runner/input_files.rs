@@ -15,15 +15,15 @@ use crate::book::chapter::block::{Action, Chapter, Place};
 /// Flags whose value is a file or folder that the command writes.
 const WRITTEN: [&str; 5] = ["--out", "--junit", "--pictures", "--history", "--report"];
 
-/// The arguments of host blocks that may be paths, without files that the chapter itself wrote
-/// before.
+/// The arguments of `host` blocks that may be input paths. Files that an earlier command of the
+/// chapter wrote are excluded.
 fn named(chapter: &Chapter) -> BTreeSet<String> {
     let (mut read, mut written) = (BTreeSet::new(), BTreeSet::new());
     for block in chapter.blocks.iter().filter(|block| block.place == Place::Host) {
         let Action::Console(console) = &block.action else { continue };
         for step in &console.steps {
-            // The first three words are `cargo xtask` and a command. A folder may have the same
-            // name as the command.
+            // Skip `cargo xtask` and the subcommand, so that `book`, for example, is not mistaken
+            // for a folder.
             let words = attributes::split(&step.command).unwrap_or_default();
             let words = words.get(3..).unwrap_or_default();
             // The arguments after `--` are for the node.
@@ -52,7 +52,8 @@ fn named(chapter: &Chapter) -> BTreeSet<String> {
     read
 }
 
-/// Digests of the files and folders that the host blocks of a chapter name. Paths start at `root`.
+/// Digests of the files and folders that the host blocks of a chapter name. Paths are relative to
+/// `root`.
 pub(crate) fn digests(chapter: &Chapter, root: &Path) -> BTreeMap<String, String> {
     let there = |path: String| {
         let mut digest = Sha256::new();
@@ -63,7 +64,7 @@ pub(crate) fn digests(chapter: &Chapter, root: &Path) -> BTreeMap<String, String
     named(chapter).into_iter().filter_map(there).collect()
 }
 
-/// Adds a file with its mode, or all files in a folder with their names. Skips devices, which can
+/// Hashes a file with its mode, or all files in a folder with their names. Skips devices, which can
 /// be endless.
 fn add(path: &Path, digest: &mut Sha256) -> io::Result<()> {
     let about = fs::metadata(path)?;
@@ -88,7 +89,7 @@ fn add(path: &Path, digest: &mut Sha256) -> io::Result<()> {
     let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
     entries.sort();
     // Links are followed, as `cluster cp` does. Links to a parent folder are skipped, because they
-    // would never end.
+    // would cause endless recursion.
     let own = fs::canonicalize(path)?;
     let below = |entry: &&PathBuf| fs::canonicalize(entry).is_ok_and(|to| !own.starts_with(to));
     for entry in entries.iter().filter(below) {

@@ -33,8 +33,8 @@ const HOME: &str = "/root";
 const KEEP: &str = "/tmp/.book";
 /// Time limit for the runner's own queries to a node.
 const ASK: Duration = Duration::from_secs(10);
-/// A picture shows a state that has not changed for this long. Members check each other once a
-/// second.
+/// How long the cluster's state must stay unchanged before it is drawn. This must exceed the one
+/// second between the members' health checks.
 const SETTLED: Duration = Duration::from_secs(2);
 /// After this time, the runner draws the cluster even if it still changes.
 const UNSETTLED: Duration = Duration::from_secs(10);
@@ -77,7 +77,8 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// The blocks that changed the cluster from outside, each with its Unix time in milliseconds.
+    /// The visible `host` blocks that have run, for timelines. Each has its start as Unix time in
+    /// milliseconds.
     events: Vec<(u64, String)>,
 }
 
@@ -224,7 +225,7 @@ impl Player<'_> {
             Mode::Start(name) => (0, self.start(block, console, step, name, &command)?),
             Mode::Stop { name, signal } => self.stop(block, name, signal, timeout)?,
             Mode::Run if block.place == Place::Host => {
-                // No shell reads these arguments.
+                // Captured values need no quoting here, because no shell is involved.
                 let words = attributes::split(&command).unwrap_or_default();
                 let words = words.get(2..).unwrap_or_default().iter();
                 let words: Vec<String> = words.map(|word| self.filled(word)).collect();
@@ -250,7 +251,7 @@ impl Player<'_> {
         self.run.rules.line(line.trim_end(), &places, &mut self.left.memory)
     }
 
-    /// Replaces the names in an argument with captured values.
+    /// Replaces each `${NAME}` in an argument with its captured value.
     fn filled(&self, word: &str) -> String {
         let fill = |word: String, (name, value): (&String, &String)| {
             word.replace(&format!("${{{name}}}"), value)
@@ -266,8 +267,8 @@ impl Player<'_> {
         }
     }
 
-    /// Runs a command in all nodes of a block at once. The output of several nodes is grouped in
-    /// their order. The exit code is the first unexpected one.
+    /// Runs a command in all nodes of a block at once. Returns the output grouped by node. If the
+    /// exit codes differ, returns the first unexpected code.
     fn everywhere(
         &self,
         block: &Block,
@@ -328,7 +329,7 @@ impl Player<'_> {
              </dev/null >/dev/null 2>&1 &)"
         );
         let output = self.stage.exec(&node, &launch, limit)?;
-        anyhow::ensure!(output.exit == 0, "cannot start: {}", output.lines.join(" "));
+        anyhow::ensure!(output.exit == 0, "cannot start the command: {}", output.lines.join(" "));
         let until = Instant::now() + console.eventually.unwrap_or(console.timeout);
         let show = format!("cat {base}.out");
         loop {
@@ -363,7 +364,7 @@ impl Player<'_> {
         in_time(&output, timeout)?;
         let mut lines = output.lines.into_iter();
         let code = lines.next().and_then(|line| line.parse().ok());
-        let exit = code.ok_or_else(|| anyhow::anyhow!("`{name}` left no exit code"))?;
+        let exit = code.ok_or_else(|| anyhow::anyhow!("cannot read the exit code of `{name}`"))?;
         let shown = self.left.shown.remove(name).unwrap_or_default();
         Ok((exit, lines.skip(shown).collect()))
     }
@@ -401,8 +402,8 @@ impl Player<'_> {
         self.nodes(block).into_iter().map(ask).collect()
     }
 
-    /// The cluster as lines for the record. Waits until its state has not changed for [`SETTLED`],
-    /// but not longer than [`UNSETTLED`].
+    /// Describes the cluster's topology for the record. Waits until the topology has not changed
+    /// for [`SETTLED`], but not longer than [`UNSETTLED`].
     fn settled(&self, block: &Block) -> Vec<String> {
         let look = || topology::describe(&self.statuses(block));
         let mut lines = look();

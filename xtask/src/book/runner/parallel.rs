@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-/// The default number of parallel jobs. Chapters wait more than they compute. On two cores, running
-/// two at a time takes little more than half of the time.
+/// The default number of parallel jobs. Chapters spend most of their time waiting, so two jobs
+/// nearly halve the total time, even on two cores.
 pub(crate) const JOBS: u8 = 2;
 
 /// Processes all `pages`, `jobs` at a time, and returns the results in the order of `pages`. After

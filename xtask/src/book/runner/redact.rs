@@ -1,8 +1,8 @@
 //! Replaces values that change with each run by placeholders, so that the remaining text can be
 //! compared.
 //!
-//! Within a chapter, the same value always gets the same number. Placeholders are never redacted
-//! again. Rules are applied to a line until none of them matches.
+//! Within a chapter, the same value always gets the same placeholder, such as `[ID1]`. Placeholders
+//! are never redacted again. Rules are applied to a line until none of them matches.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use serde::Deserialize;
 /// One rule of `book/redactions.toml`.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
-    /// Its name in records and messages.
+    /// The rule's name in records and messages.
     pub(crate) name: String,
-    /// Finds the value with its only capture group.
+    /// A regular expression whose only capture group matches the value.
     regex: Regex,
     /// The upper-case letters between the brackets of the placeholder.
     pub(crate) stem: String,
-    /// Whether equal values get equal numbers. Otherwise, all placeholders of the rule are the
-    /// same.
+    /// Whether each distinct value gets its own number, as in `[ID1]` and `[ID2]`. Otherwise, all
+    /// placeholders of the rule are the same.
     numbered: bool,
     /// The chapter or block that the rule is limited to.
     scope: Option<String>,
@@ -49,7 +49,7 @@ struct Entry {
     scope: Option<String>,
 }
 
-/// The numbers assigned in one chapter so far, and the rules that fired.
+/// The placeholder numbers assigned in one chapter so far, and the rules that fired.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Memory {
     numbers: BTreeMap<(String, String), usize>,
@@ -80,7 +80,7 @@ impl Rules {
 
     fn new(rules: Vec<Rule>) -> Result<Rules, String> {
         let stems: Vec<&str> = rules.iter().map(|rule| rule.stem.as_str()).collect();
-        // Without rules, there are no placeholders, so this class matches no text.
+        // Without rules, there are no placeholders, so use a character class that matches nothing.
         let stems = if stems.is_empty() { "[^\\s\\S]".into() } else { stems.join("|") };
         let placeholder =
             Regex::new(&format!(r"\[(?:{stems})[0-9]*\]")).map_err(|error| error.to_string())?;
@@ -108,7 +108,7 @@ impl Rules {
                     changed |= self.apply(rule, &mut text, memory);
                 }
             }
-            // Each round replaces at least one character outside placeholders, so this ends.
+            // Each round replaces at least one character outside placeholders, so the loop ends.
             if !changed {
                 return text;
             }
@@ -132,7 +132,8 @@ impl Rules {
                 let name = memory.name(rule, value.as_str());
                 let after = &piece[value.end()..];
                 result.push_str(&name);
-                // Numbered values occur in tables, so the next column keeps its position.
+                // Numbered values occur in tables, so pad the placeholder to keep the next column
+                // aligned.
                 if rule.numbered && after.starts_with("  ") {
                     let gap = value.as_str().chars().count().saturating_sub(name.len());
                     result.push_str(&" ".repeat(gap));

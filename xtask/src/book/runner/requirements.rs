@@ -8,7 +8,7 @@ use super::stage;
 use crate::book::chapter::header::Need;
 use crate::paths;
 
-/// Time limit for the checks. Testing the kernel's features takes one or two containers.
+/// Time limit for the checks. They start one or two containers to test the kernel's features.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The results of `cargo xtask doctor`.
@@ -44,13 +44,13 @@ impl Machine {
         }
     }
 
-    /// Versions of the engine, of its API, and of the kernel that nodes run on.
+    /// Versions of the container engine, of its API, and of the kernel that nodes run on.
     pub(crate) fn engine(&self) -> Option<&str> {
         let found = self.findings.iter().find(|one| one.what == "engine" && one.fine);
         found.map(|one| one.text.as_str())
     }
 
-    /// The faults that this machine can create, each with the tool for it.
+    /// The faults that this machine can inject, each with the method that it uses.
     pub(crate) fn faults(&self) -> Vec<String> {
         let known = |one: &&Finding| {
             Need::ALL.iter().any(|(name, need)| *need != Need::Engine && one.what == *name)

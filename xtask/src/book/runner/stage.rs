@@ -1,7 +1,7 @@
 //! The cluster that a chapter runs on. Either the runner or the chapter's own commands create it.
 //!
-//! The stage translates between the cluster's real name and addresses and those in the book, so
-//! that a page reads the same wherever it was recorded.
+//! A [`Stage`] replaces the cluster's real name and addresses with fixed values, and back, so that
+//! the recorded output is the same on every machine.
 
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
@@ -22,7 +22,7 @@ const BOOK_SUBNET: &str = "10.91.1.";
 /// The cluster's name in the book's text.
 const BOOK_NAME: &str = "demo";
 
-/// A place to run blocks in.
+/// A real or fake cluster that blocks run on.
 pub(crate) trait Stage: Sync {
     /// The host names of the nodes.
     fn nodes(&self) -> Vec<String>;
@@ -43,20 +43,20 @@ pub(crate) trait Stage: Sync {
     fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output>;
     /// The output of the node's main process.
     fn logs(&self, node: &str) -> anyhow::Result<Vec<String>>;
-    /// Converts text of the book to the names and addresses of this cluster.
+    /// Replaces the book's fixed addresses with the real addresses of this cluster.
     fn localise(&self, text: &str) -> String;
-    /// Converts text of this cluster to the names and addresses of the book.
+    /// Replaces the real name and addresses of this cluster with the book's fixed values.
     fn generalise(&self, text: &str) -> String;
 }
 
-/// A stage of real nodes. Dropping it removes the cluster, and so does a signal.
+/// A cluster of real nodes. It is removed when this value is dropped or a signal stops the process.
 pub(crate) struct Real {
     lab: Lab,
     /// The folder of the project, where host blocks run.
     root: PathBuf,
-    /// The first three numbers of its addresses, with the last dot. If the runner creates the
-    /// cluster, they are known immediately. If the chapter creates it, they come from the first
-    /// output that names its network.
+    /// The address prefix of the nodes, such as `10.91.7.`. If the runner creates the cluster, the
+    /// prefix is known immediately. Otherwise, it is read from the first command output that shows
+    /// the network.
     subnet: Mutex<Option<String>>,
 }
 
@@ -79,7 +79,7 @@ impl Real {
         Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root })
     }
 
-    /// Removes the cluster, and reports what could not be removed.
+    /// Removes the cluster, and fails if a part of it cannot be removed.
     pub(crate) fn down(self) -> anyhow::Result<()> {
         self.lab.down()
     }
@@ -149,8 +149,8 @@ fn as_usual(text: &str, own: &str) -> String {
     text.replace(own, BOOK_NAME)
 }
 
-/// A name of at most 20 characters, different for each process and chapter. Chapters whose names
-/// begin alike can run at the same time.
+/// A cluster name of at most 20 characters. It ends in a hash of the chapter name and process ID,
+/// so that chapters with similar names can run at the same time.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);
@@ -194,7 +194,8 @@ pub(crate) fn completions() -> anyhow::Result<String> {
     lab::agent(&["completions", "bash"])
 }
 
-/// Runs this program on a cluster, in a folder. Standard output and standard error are mixed.
+/// Runs an xtask command against `cluster`, with `folder` as its working directory. Standard output
+/// and standard error are mixed.
 pub(crate) fn run_self(
     words: &[String],
     cluster: &str,
@@ -222,7 +223,7 @@ pub(crate) fn run_self(
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         let result = reader.read_to_end(&mut bytes).map(|_| bytes);
-        // After a timeout, nobody receives the bytes, and they are not needed.
+        // Ignore errors: after a timeout, the output is no longer needed.
         drop(sender.send(result));
     });
     let received = receiver.recv_timeout(timeout);

@@ -24,10 +24,11 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// A part of a command, and its successive answers.
+/// A substring that selects commands, and the results that successive calls return.
 type Answers = (String, Vec<(i64, String)>);
 
-/// Answers each command with its next answer, and repeats the last one. Logs all commands.
+/// A fake cluster that logs all commands and returns prepared results in order. The last result is
+/// repeated for further calls.
 #[derive(Default)]
 struct Fake {
     answers: Mutex<Vec<Answers>>,
@@ -384,9 +385,9 @@ fn captured_value_is_recorded_by_its_name() {
     let report = reports(&run(&chapter, &nothing).drifts);
     assert!(report.contains("the output has no match for `capture=MEMBER`"), "{report}");
     for (wrong, why) in [
-        ("capture=x:(a)", "a name is upper-case letters"),
+        ("capture=x:(a)", "NAME may contain only"),
         ("capture=X:a", "needs exactly one group"),
-        ("tty=80", "`tty` is WIDTHxHEIGHT"),
+        ("tty=80", "`tty` must be WIDTHxHEIGHT"),
         ("tty=80x24 bg=x", "end by themselves"),
     ] {
         let bad = text.replace("capture='MEMBER:(id-[0-9]+)'", wrong);

@@ -2,9 +2,9 @@
 //! chapter.
 //!
 //! After an edit, the chapter runs from the first changed block. This needs a cluster that has run
-//! only the earlier blocks. The next edit is usually at the same place, so the server then prepares
-//! another such cluster. Output that matches is recorded and shown. A difference is reported on the
-//! terminal.
+//! only the earlier blocks. The next edit is usually at the same place, so after each run, the
+//! server prepares a new cluster up to that block. Output that matches is recorded and shown. A
+//! difference is reported on the terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,7 +26,7 @@ use crate::book::verify::Played;
 use crate::book::{build, runner, serve, verify};
 use crate::lab;
 
-/// Serves the pages and runs the author's edits until the process ends.
+/// Serves the pages and reruns edited blocks until the process ends.
 pub(crate) fn run(library: &Library, args: &Build, address: &str) -> anyhow::Result<ExitCode> {
     // Watch before the pages are built, so that files saved during the build count as edits.
     let changes = watch(library)?;
@@ -116,13 +116,14 @@ fn unread((mut page, files): Text) -> Text {
     (page, files)
 }
 
-/// The author's session, with the cluster that is ready for the next edit.
+/// The state of an editing session, with the cluster that is ready for the next edit.
 struct Author<'a> {
     library: &'a Library,
     args: &'a Build,
     news: &'a News,
     ready: Option<Ready>,
-    /// For each chapter, the digest of the first block that must run again after any edit.
+    /// For each chapter, the digest of the first block that has not passed yet. The next run starts
+    /// at this block or earlier.
     owed: BTreeMap<String, String>,
 }
 
@@ -131,7 +132,7 @@ struct Ready {
     chapter: Chapter,
     files: Files,
     stage: Real,
-    /// The state after each of these blocks.
+    /// The runner's state after each block that has run.
     left: Vec<Left>,
 }
 
@@ -195,8 +196,8 @@ impl Author<'_> {
         self.owed.insert(chapter.name.clone(), chapter.blocks[at].digest.clone());
     }
 
-    /// The first block to run: the first edited block, or an earlier one that differed in the last
-    /// run.
+    /// The first block to run: the first edited block, or an earlier block whose output differed in
+    /// the last run.
     fn first(&self, (page, files): &Text, old: Option<&Text>) -> anyhow::Result<usize> {
         let chapter = &page.chapter;
         if old.is_none_or(|(old, _)| old.chapter.header != chapter.header) {
@@ -274,7 +275,7 @@ impl Author<'_> {
         })
     }
 
-    /// Builds the pages again. If that fails, it only prints the error.
+    /// Builds the pages again. A failure is printed and otherwise ignored.
     fn show(&self, chapter: &Chapter, since: Instant) {
         match build::run(self.library, self.args) {
             Ok(code) if code == ExitCode::SUCCESS => {
@@ -282,14 +283,14 @@ impl Author<'_> {
                 let seconds = since.elapsed().as_secs_f64();
                 eprintln!("{}  shown after {seconds:.1} s", chapter.name);
             }
-            Ok(_) => eprintln!("{}  not shown", chapter.name),
+            Ok(_) => eprintln!("{}  page not updated, because the build failed", chapter.name),
             Err(failure) => eprintln!("error: {failure:#}"),
         }
     }
 }
 
 /// The position of the first block that must run again: its record or its file has changed, or a
-/// fence before it was added, edited or removed. If there is none, the number of blocks.
+/// fence before it was added, edited or removed. Returns the number of blocks if no block must run.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

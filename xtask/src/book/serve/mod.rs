@@ -1,4 +1,5 @@
-//! A small web server that shows built pages to one reader on this machine, and reloads them.
+//! A small web server for previewing the built pages. It can make the browser reload a page after a
+//! change.
 
 pub(crate) mod live;
 
@@ -17,24 +18,24 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Longest first line of a request. Browsers send far less.
 const MAX_LINE: u64 = 8 * 1024;
 
-/// Connections that are answered at the same time. The browser of one reader keeps fewer open.
+/// The maximum number of open connections. A single browser needs fewer.
 const MOST_OPEN: usize = 64;
-/// The path of the stream that reports changes to a page.
+/// The URL path of the event stream that notifies the browser of changes.
 const NEWS: &str = "/news";
 /// Reloads the page when a change is reported.
 const SCRIPT: &str = "<script>new EventSource(\"/news\").onmessage = () => location.reload()\
      </script></body>";
 
-/// Tells pages that they have changed.
+/// Notifies open browser tabs when the book has been rebuilt.
 #[derive(Debug, Default)]
 pub(crate) struct News {
-    /// Number of changes so far. `None` if pages do not wait for changes.
+    /// Number of changes so far. `None` if live reload is off.
     count: Mutex<Option<u64>>,
     changed: Condvar,
 }
 
 impl News {
-    /// Reports a change. After the first call, pages wait for changes.
+    /// Reports a change. The first call enables live reload.
     pub(crate) fn tell(&self) {
         let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         *count = Some(count.map_or(0, |count| count + 1));
@@ -84,7 +85,7 @@ pub(crate) fn run(listener: &TcpListener, folder: &Path, news: &News) {
     });
 }
 
-/// Reports every change to a page until the page is closed.
+/// Sends an event to the browser after every change, until the connection is closed.
 fn tell(mut stream: &TcpStream, news: &News) -> std::io::Result<()> {
     stream.write_all(
         b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nCache-Control: no-store\r\n\r\n",
@@ -92,7 +93,8 @@ fn tell(mut stream: &TcpStream, news: &News) -> std::io::Result<()> {
     let mut seen = news.now();
     loop {
         let now = news.after(seen, SILENCE);
-        // The server notices a closed page only when it sends something.
+        // Send a comment even without a change, because only a failed write reveals a closed
+        // connection.
         let text: &[u8] = if now == seen { b": nothing new\n\n" } else { b"data: changed\n\n" };
         if stream.write_all(text).is_err() {
             return Ok(());
@@ -128,7 +130,7 @@ fn answer(mut stream: &TcpStream, folder: &Path, news: &News) -> std::io::Result
     stream.write_all(&body)
 }
 
-/// Adds the script that waits for changes to a page.
+/// Inserts the live reload script into a page.
 fn listening(page: &[u8]) -> Vec<u8> {
     String::from_utf8_lossy(page).replace("</body>", SCRIPT).into_bytes()
 }

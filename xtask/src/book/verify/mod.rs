@@ -34,26 +34,26 @@ use crate::paths::{self, Exit};
 /// The chapters to run, and the form of the results.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Options {
-    /// Only this chapter; may be given several times
+    /// Run only this chapter; may be given several times
     #[arg(long, value_name = "NAME")]
     pub(crate) chapter: Vec<String>,
-    /// Run only the chapter of this block, and stop after the block
+    /// Run only the chapter that contains this block, and stop after the block
     #[arg(long, value_name = "ID")]
     pub(crate) block: Option<String>,
-    /// Run only the chapter of this block; blocks before it run, but are not compared
+    /// Run only the chapter that contains this block, and ignore the output of earlier blocks
     #[arg(long, value_name = "ID")]
     pub(crate) from_block: Option<String>,
-    /// Continue after a difference, and after a chapter that cannot run
+    /// Continue even if a block has unexpected output or a chapter cannot run
     #[arg(long)]
     pub(crate) keep_going: bool,
-    /// Run a failed chapter a second time, alone, after all others; only the second result counts
+    /// At the end, retry the failed chapters one at a time; a chapter passes if its retry passes
     #[arg(long)]
     pub(crate) again: bool,
-    /// How many times to run everything
+    /// Run the selected chapters N times
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) repeat: u32,
-    /// Also run chapters that passed before with the same text, files and programs
+    /// Do not skip chapters that are unchanged since they last passed
     #[arg(long)]
     pub(crate) no_cache: bool,
     /// How many chapters to run at the same time
@@ -81,13 +81,13 @@ pub(crate) struct Manner {
 pub(crate) struct Played {
     /// The chapter.
     pub(crate) page: Page,
-    /// The output of its blocks.
+    /// The output of the chapter's blocks.
     pub(crate) outcome: Outcome,
     /// All differences from the text and from the records.
     pub(crate) drifts: Vec<Drift>,
-    /// Whether it was not run again, because it passed before and has not changed.
+    /// Whether the chapter was skipped because it passed before and has not changed.
     pub(crate) known: bool,
-    /// The requirement that this machine does not meet. `None` if it meets all.
+    /// The requirement that this machine does not meet. `None` if the chapter can run here.
     pub(crate) lacking: Option<String>,
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn chosen(pages: &[Page], options: &Options) -> anyhow::Result<Vec<Pa
 
 fn unknown(what: &str, name: &str, known: &[&str]) -> anyhow::Error {
     let hint = super::problem::nearest(name, known).map_or_else(
-        || format!("there are {}", known.join(", ")),
+        || format!("choose from {}", known.join(", ")),
         |n| format!("did you mean {n}?"),
     );
     Exit::error(Exit::ABSENT, format!("no {what} {name}; {hint}"))
@@ -192,7 +192,7 @@ pub(crate) fn verify(
     let here = all.iter().all(|played| played.lacking.is_none());
     // Fail in CI, whose machines are meant to support every chapter.
     if !here && std::env::var_os("CI").is_some() {
-        eprintln!("error: chapters were not run on this machine, and CI is set");
+        eprintln!("error: this machine cannot run some chapters, but in CI all chapters must run");
         good = false;
     }
     if full && whole && here {
@@ -269,11 +269,11 @@ fn held<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Chapters that passed before and do not have to run again.
 struct Memory {
     cache: Cache,
-    /// The things that all chapters depend on. `None` if results are not stored.
+    /// The inputs that all chapters depend on. `None` if results are not stored.
     around: Option<Around>,
     /// Whether stored results are used.
     trusted: bool,
-    /// Rules that fired in chapters that were not run again.
+    /// Redaction rules that matched when the skipped chapters last ran.
     fired: Vec<String>,
     /// Number of chapters that were not run again.
     passed: usize,
@@ -317,8 +317,8 @@ impl Memory {
         recorded
     }
 
-    /// Stores that a chapter passed, unless something that it depends on changed while it ran.
-    /// `before` is its key from before the run.
+    /// Caches a chapter that passed, unless its inputs changed during the run. `before` is the
+    /// cache key from before the run.
     fn note(&mut self, library: &Library, played: &Played, before: Option<String>) {
         let name = &played.page.chapter.name;
         let same = self.key(library, &played.page).filter(|key| before.as_ref() == Some(key));
@@ -397,7 +397,7 @@ fn play(
         held(stamp).versions(&stage);
     }
     let rules = library.rules()?;
-    // If several chapters run at once, each line starts with its chapter.
+    // If several chapters run at once, each line starts with the chapter's name.
     let whose = if options.jobs > 1 { format!("{}: ", chapter.name) } else { String::new() };
     let progress = |block: &Block| {
         note(options, &format!("  {whose}{:<28} {}", block.label(), block.place_name()));

@@ -1,5 +1,5 @@
 //! Runs failed chapters a second time, one after the other, because a busy machine can delay a
-//! cluster. The summary names every chapter that needed this.
+//! cluster. The summary names every chapter that needed a second try.
 
 use std::path::Path;
 
@@ -7,8 +7,8 @@ use super::{Options, Played};
 use crate::book::library::Page;
 use crate::book::records::compare::Drift;
 
-/// Converts an error of one chapter to a difference if the other chapters should run anyway. `logs`
-/// is the folder with the logs of its nodes.
+/// With `--keep-going` or `--again`, converts a chapter's error to a difference, so that the other
+/// chapters still run. `logs` is the folder for the logs of the chapter's nodes.
 pub(crate) fn playable(
     page: &Page,
     logs: &Path,

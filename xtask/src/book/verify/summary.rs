@@ -10,7 +10,7 @@ use crate::book::records::compare::Drift;
 /// Blocks by result. A block with several differences counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
-    /// All blocks that the build does not generate.
+    /// All blocks except `provenance` blocks.
     total: usize,
     /// Blocks that differ from the text, the record or the file that they show.
     drifted: usize,

@@ -1,9 +1,9 @@
-//! The language of expected output, and how it matches real output.
+//! Parses the patterns in expected output, and matches them against real output.
 //!
 //! A whole line `...` stands for any lines, and `[..]` for any text in a line. `[NAME]` stands for
-//! a redacted value of that class, whatever its number, and `{{re: REGEX}}` for a regular
-//! expression. Nothing else is special. Two runs of two or more spaces always match, because a
-//! redacted or shorter value moves the columns of a table.
+//! a redaction placeholder with any number, such as `[NAME2]`, and `{{re: REGEX}}` for a regular
+//! expression. Nothing else is special. Two or more spaces match any run of two or more spaces,
+//! because a redacted or shorter value moves the columns of a table.
 
 #[cfg(test)]
 mod tests;
@@ -20,10 +20,10 @@ pub(crate) enum Match {
     Exact,
     /// The expected lines occur in this order. Other lines may lie between them.
     Subset,
-    /// Each expected line occurs once, in any order. Other lines are allowed only where `...`
-    /// stands.
+    /// Each expected line occurs once, in any order. Other lines are allowed only if the pattern
+    /// contains a `...` line.
     Unordered,
-    /// Both are JSON, compared as sorted, indented text.
+    /// Both outputs are parsed as JSON, and compared as indented text with sorted keys.
     Json,
 }
 
@@ -46,8 +46,7 @@ pub(crate) struct Pattern {
 pub(crate) enum Op {
     /// The expected line matches the actual line.
     Keep(usize, usize),
-    /// `...` stands for the actual lines from the second number up to, but not including, the
-    /// third.
+    /// `Gap(at, from, to)`: the `...` in expected line `at` matches the actual lines `from..to`.
     Gap(usize, usize, usize),
     /// The expected line was replaced by another line.
     Replace(usize, usize),
@@ -138,8 +137,8 @@ impl Pattern {
         all && (gaps || left.is_empty())
     }
 
-    /// The alignment with the fewest lines dropped and inserted. Used for diffs and for blessing,
-    /// where expected lines that still match must survive.
+    /// The alignment with the fewest lines dropped and inserted. Used for diffs and by `book
+    /// bless`, which keeps the expected lines that still match.
     pub(crate) fn align(&self, actual: &[String]) -> Vec<Op> {
         let (rows, columns) = (self.items.len(), actual.len());
         let mut cost = vec![vec![0_u32; columns + 1]; rows + 1];
@@ -170,9 +169,9 @@ impl Pattern {
         merge_gaps(ops)
     }
 
-    /// The cheapest alignment from expected line `at` and actual line `line` to the end. A `...`
-    /// that takes a line costs a little, so that it does not take a line that replaces an expected
-    /// one.
+    /// The cheapest alignment from expected line `at` and actual line `line` to the end. Each line
+    /// that `...` matches has a small cost, so that a changed line is reported as a replacement
+    /// instead of being hidden by the `...`.
     fn cheapest(
         &self,
         cost: &[Vec<u32>],
@@ -290,8 +289,8 @@ fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
     Ok(chars.as_str())
 }
 
-/// A class of redacted values. It has only letters, because a number in the brackets means one
-/// specific value.
+/// Matches a placeholder without a number, such as `[ID]`. A numbered placeholder, such as `[ID1]`,
+/// stands for one specific value and is compared literally.
 fn class() -> &'static Regex {
     static CLASS: OnceLock<Regex> = OnceLock::new();
     CLASS.get_or_init(|| Regex::new(r"^\[([A-Z]+)\]").expect("a constant that compiles"))
