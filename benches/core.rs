@@ -139,7 +139,8 @@ fn automatic_edges_of_one_directory(bencher: Bencher<'_, '_>, n: usize) {
     automatic_edges(bencher, &directories(n, path));
 }
 
-/// Answers every command at once and returns the number of runs.
+/// Feeds `event` to the engine, completes every resulting command at once, and returns the number
+/// of runs.
 fn drain(engine: &mut Engine, event: Event) -> usize {
     let (mut events, mut runs) = (VecDeque::from([event]), 0);
     while let Some(event) = events.pop_front() {

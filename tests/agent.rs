@@ -84,8 +84,8 @@ fn edit_replaces_graph_unless_file_is_invalid() {
     agent.status_where(5, "the mistake is gone", |one| one["graph"]["error"].is_null());
 }
 
-/// An etcd that reports its version only after a file exists. Until then, the agent has read its
-/// graph but runs nothing.
+/// A fake etcd that reports its version only once `DIR/go` exists. Until then, the agent has read
+/// its graph but runs nothing.
 const SLOW_ETCD: &str = "#!/bin/sh
 touch DIR/asked
 while [ ! -e DIR/go ]; do sleep 0.02; done
@@ -390,8 +390,8 @@ fn sighup_retries_failed_resources() {
     agent.status_where(5, "it is well", |one| state_of(one, "exec[e]") == "ok");
 }
 
-/// Eight steps of a second each, of which at most three follow one another. `cargo xtask bench`
-/// measures times below a second.
+/// Each graph has eight commands of one second, and its longest path has at most three.
+/// `cargo xtask bench` measures times below a second.
 #[test]
 fn graph_takes_as_long_as_its_longest_path() {
     let graphs = [
@@ -503,7 +503,7 @@ fn restart_leaves_own_collected_files_untouched() {
     assert_eq!(written[0], written[1]);
 }
 
-/// A number goes from a command through a received value into the content of a file.
+/// A command sends a number, and a `file` resource receives it as its content.
 #[test]
 fn sent_value_is_written_by_receiving_resource() {
     let site = Site::new();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// A graph with one mistake of each of six sorts, at six places.
+/// A graph with six different mistakes.
 const SIX_MISTAKES: &str = "\
 graph: six
 resources:

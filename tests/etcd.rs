@@ -1,7 +1,7 @@
 //! Clusters of agents in this process, with real etcd processes on loopback.
 //!
-//! Needs the etcd program: `QUORATE_ETCD`, or on PATH, or fetched below the target folder.
-//! Without one the tests fail.
+//! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
+//! directory, and fail if it is missing.
 
 mod support;
 
@@ -98,7 +98,7 @@ async fn all_writes_succeed_with_one_dead_endpoint() {
     let client: Arc<dyn Store> = Arc::new(EtcdStore::new(Endpoints::new(urls, None, true)));
     assert!(put(&client, "/quorate/1/kv/0", "").await);
     let [first, second, third] = handles;
-    // The first host usually leads, so this includes an election.
+    // The first host is usually the leader, so stopping it causes an election.
     stop(first, StopMode::Now).await;
     let mut good = 0;
     for n in 0..100 {
@@ -137,7 +137,7 @@ async fn spare_replaces_dead_voter() {
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     assert!(put(&spare.store, "/quorate/1/kv/a", "1").await);
     let [first, second, third] = handles;
-    // etcd is killed, and the lease of the name runs out.
+    // etcd is killed, and the lease on the host name expires.
     stop(third, StopMode::Now).await;
     until(&spare, "voter", |s| s.role == Role::Voter).await;
     healthy(&[&spare, &first, &second], 3).await;
@@ -150,7 +150,8 @@ async fn spare_replaces_dead_voter() {
         .await;
     }
     assert_eq!(get(&spare.store, "/quorate/1/kv/a").await.as_deref(), Some("1"));
-    // Its old member was removed. It returns as a spare and has archived its data.
+    // The third host's old member was removed. The host returns as a spare and has archived its
+    // data.
     let third = begin(&sites[2], &[&sites[0]]).await;
     until(&third, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     stop_all([first, second, third, spare]).await;
@@ -283,8 +284,8 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         println!("no etcd {:?} after the agent was killed", killed.elapsed());
-        // The lease of the killed agent still exists. The same state directory takes it over at
-        // once.
+        // The lease of the killed agent still exists. An agent with the same state directory takes
+        // the lease over at once.
         let second = begin(&sites[1], &[&sites[0]]).await;
         until(&second, "voter", |s| s.role == Role::Voter).await;
         healthy(&[&first, &second, &third], 3).await;
@@ -363,7 +364,7 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let took = full.elapsed();
     println!("full after {puts} writes, writable again after {took:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Longer than the lease of a name without a refresh.
+    // Wait long enough for the lease on a host name to expire if nothing refreshes it.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));

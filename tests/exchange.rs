@@ -1,8 +1,8 @@
 //! Exports between hosts over a real etcd: what a collecting host receives and reads, what remains
 //! after a store is lost, and real agents that exchange files.
 //!
-//! Needs the etcd program: `QUORATE_ETCD`, or on PATH, or fetched below the target folder.
-//! Without one the tests fail.
+//! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
+//! directory, and fail if it is missing.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -15,7 +15,7 @@ use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
 /// The most memory that a process may have used, in KiB. An agent with one file needs a tenth of
-/// it. The largest file is copied a few times while it is read.
+/// this limit. The largest file is copied a few times while it is read.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// The longest time for an answer on a busy machine, in seconds.
@@ -34,7 +34,7 @@ fn write(path: &Path, text: impl AsRef<[u8]>) {
     std::fs::write(path, text).expect("a file");
 }
 
-/// Lists of ten aliases in thirty levels.
+/// A "billion laughs" file: thirty levels of lists with ten aliases each.
 fn laughs(path: &Path) {
     let mut text = String::from("graph: g\ncomment:\n  l0: &l0 [a, a, a, a, a, a, a, a, a, a]\n");
     for level in 1..30 {
@@ -44,7 +44,7 @@ fn laughs(path: &Path) {
     write(path, text);
 }
 
-/// Few values, each a copy of a long text.
+/// A "billion laughs" variant with few aliases, each of which copies a long text.
 fn long_laughs(path: &Path) {
     let mut text = format!(
         "graph: g\nresources:\n  file:\n  - &a {{name: /x, content: {}}}\n",
@@ -81,7 +81,7 @@ fn long_names(path: &Path) {
     );
 }
 
-/// A chain of resources, declared from the last to the first.
+/// A cycle of 20,000 resources.
 fn long_ring(path: &Path) {
     let count = 20_000;
     let mut text = String::from("graph: g\nresources:\n  noop:\n");
@@ -279,6 +279,6 @@ fn longest_possible_chain_is_accepted() {
     let output = Command::new(PROGRAM).args(["check", &site.fill("DIR/site.yaml")]).output();
     let output = output.expect("the program starts");
     let said = String::from_utf8_lossy(&output.stderr);
-    // A file with more values would be rejected, and the test would show nothing about chains.
+    // The file must be accepted. A file rejected for its size would not test the chain.
     assert_eq!(output.status.code(), Some(0), "{said:.2000}");
 }

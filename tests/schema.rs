@@ -18,7 +18,7 @@ fn printed() -> Value {
     serde_json::from_slice(&output.expect("the program runs").stdout).expect("it prints JSON")
 }
 
-/// All graph files below these folders.
+/// All graph files below `examples` and `tests/yaml`.
 fn files() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut folders = vec![root.join("examples"), root.join("tests/yaml")];

@@ -16,10 +16,10 @@ use quorate::matching::{Scope, Subject, Template, ThisHost, Vars};
 use quorate::spec::{Fields, Value};
 
 const MEMORY_MAX: u64 = 64 << 20;
-/// Without optimisation, everything takes many times as long.
+/// The time limit of one evaluation. It is higher in debug builds, which are much slower.
 const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 2000 } else { 50 });
 
-/// Sources that once took seconds and gigabytes.
+/// Templates that used to take seconds and gigabytes to evaluate.
 const GREEDY: &[&str] = &[
     "{% set a = exports %}{% set a = [a,a,a,a,a,a,a,a] %}{% set a = [a,a,a,a,a,a,a,a] %}\
      {% set a = [a,a,a,a,a,a,a,a] %}{{ (a ~ '')|length }}",
@@ -80,7 +80,7 @@ fn processor() -> Duration {
     Duration::from_micros(time.num_microseconds().unsigned_abs())
 }
 
-/// The expansions of each letter in a random source. Those without further letters come first.
+/// A grammar for random templates: each letter with its expansions. Terminal expansions come first.
 const GRAMMAR: &[(char, usize, &[&str])] = &[
     (
         'S',
@@ -138,7 +138,7 @@ const GRAMMAR: &[(char, usize, &[&str])] = &[
     ('B', 1, &["t", "T == T", "T < T", "T in T", "T in L", "T is endingwith T", "e.fields.map[T]"]),
 ];
 
-/// The source that results from a letter and these choices.
+/// Expands a letter of `GRAMMAR` to template text. `choices` selects the expansions.
 fn grown(letter: char, depth: usize, choices: &mut impl Iterator<Item = usize>) -> String {
     let Some((_, ends, forms)) = GRAMMAR.iter().find(|(own, ..)| *own == letter) else {
         return letter.to_string();
@@ -149,7 +149,7 @@ fn grown(letter: char, depth: usize, choices: &mut impl Iterator<Item = usize>) 
     form.chars().map(|letter| grown(letter, below, choices)).collect()
 }
 
-/// Evaluates a source within the limits and returns its cost.
+/// Evaluates a template. Returns the time and memory used, or an error if either exceeds its limit.
 fn evaluate(source: &str, vars: &Vars<'_>) -> Result<(Duration, u64), String> {
     std::fs::write("/proc/self/clear_refs", "5").expect("the peak memory can be reset");
     let (before, memory) = (processor(), kilobytes("VmRSS"));

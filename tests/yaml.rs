@@ -1,7 +1,7 @@
 //! Tests the output of `check` for graph files, and the graphs that valid files compile to.
 //!
-//! `tests/yaml/NAME.expected` is the answer to `tests/yaml/NAME.yaml`. `QUORATE_BLESS=1` writes the
-//! expected files instead: read their diff before you commit it.
+//! `tests/yaml/NAME.expected` is the expected output for `tests/yaml/NAME.yaml`. `QUORATE_BLESS=1`
+//! writes the expected files instead: read their diff before you commit it.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,5 +1,5 @@
-//! The field `mode` of `file` accepts octal digits up to 7777 and nothing else. The message names
-//! the field.
+//! The field `mode` of `file` accepts octal digits up to 7777 and nothing else. The error for any
+//! other value must name the field.
 
 #![no_main]
 

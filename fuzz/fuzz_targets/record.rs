@@ -1,6 +1,7 @@
 //! Decodes arbitrary bytes as a record, a body, a publisher, a presence, a policy and a deploy.
 //! Invalid bytes must be rejected with a reason. A decoded value must survive a round trip. The
-//! target corrects the digest, because a wrong digest would end every run at once.
+//! target recomputes the record's digest, because almost every input would otherwise fail the
+//! digest check.
 
 #![no_main]
 
@@ -75,7 +76,7 @@ fn read(bytes: &[u8]) {
         to: decoded.to.clone(),
         seal: decoded.seal.clone(),
     };
-    // The written form may be longer than the original, and longer than a host accepts.
+    // Use `decode_any`: the re-encoded record may exceed the size that a host accepts.
     assert_eq!(decode_any("file", &encode("file", &record)), decoded);
 }
 

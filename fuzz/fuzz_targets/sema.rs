@@ -1,5 +1,5 @@
 //! A lock is `NAME` or `NAME:COUNT` with a count of at least 1. Everything else is rejected, and a
-//! valid lock keeps its text.
+//! valid lock must keep its exact text when parsed.
 
 #![no_main]
 

@@ -1,6 +1,6 @@
 //! Compiles arbitrary text as a template and as a condition. Invalid text must be rejected with a
-//! reason. Evaluation must stay within its limits, and a value in a path must stay within its
-//! segment.
+//! reason. Evaluation must stay within its limits, and a value inserted into a path must not add
+//! path segments.
 //!
 //! The input is the template, a line `%%`, and the text that another host exports.
 
@@ -52,7 +52,7 @@ fuzz_target!(|text: &str| {
     }
 });
 
-/// A second evaluation gives the same value, within the limits.
+/// Checks that two evaluations give the same value, and that the value is within the limits.
 fn bounded(template: &Template, vars: &Vars<'_>) {
     let value = template.value(vars);
     assert_eq!(template.value(vars), value);

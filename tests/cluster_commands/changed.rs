@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::hosts::{Host, hosts, of, up, writer};
 
-/// The longest pause between two writes while the size changes. A tenth of a second is usual.
+/// The longest allowed pause between two writes while the cluster is resized. A tenth of a second
+/// is usual.
 const GAP: Duration = Duration::from_secs(2);
 
 #[test]
@@ -197,7 +198,8 @@ fn host_that_is_away_keeps_its_place_until_its_time_ends() {
         let host = of(report, &name);
         host["agent"].is_null() && host["why"].to_string().contains(why)
     };
-    // The lease of its name has ended. Without `away`, it would be replaced now.
+    // Wait until the lease on the host's name expires. Without `away`, the host would then be
+    // replaced.
     hosts[0].until("its claim is gone", is_away);
     std::thread::sleep(Duration::from_secs(5));
     let report = hosts[0].cluster(&["status", "--json"]).json();

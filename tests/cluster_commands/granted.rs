@@ -64,7 +64,7 @@ fn prepared(name: &str) -> Host {
     host
 }
 
-/// A client of the store with the certificate of another host.
+/// A client of the store that connects to `at` with the certificate of `host`.
 fn as_host(host: &Host, at: &Host) -> EtcdStore {
     let tls = |name: &str| {
         std::fs::read_to_string(host.state().join("tls").join(name)).expect("a certificate")
@@ -176,7 +176,7 @@ fn host_cannot_write_records_of_another_with_auth() {
     assert_eq!(enabled["certificate"].as_array().map(Vec::len), Some(2), "{enabled}");
     let runtime = tokio::runtime::Runtime::new().expect("threads");
     runtime.block_on(impersonate(&as_host(&hosts[0], &hosts[0])));
-    // Earlier exports are published again by their owners.
+    // Each host republishes the exports that it wrote before authentication was enabled.
     wait("all exporters are known", || match by_auth(&hosts[1], "rbac") {
         3 => Ok(()),
         n => Err(format!("{n} of 3: {}", hosts[1].ask(&["exports", "list"]).all())),
@@ -374,7 +374,7 @@ fn policy_applies_at_once_and_invalid_one_is_rejected() {
     });
 }
 
-/// The host label of the export with this number.
+/// Export `n` has the `role` label `ROLES[n % 4]`. The empty string means no label.
 const ROLES: [&str; 4] = ["web", "db", "cache", ""];
 
 /// Two hundred exports, and rules that select some of them.
@@ -418,7 +418,7 @@ fn collect_explain_matches_agent_for_200_exports() {
         let explained = host.ask(&["collect", "explain", "--json"]).json();
         let status = host.ask(&["status", "--json"]).json();
         let all = explained["exports"].as_array().cloned().unwrap_or_default();
-        // The explanation reads the store, which may be ahead of the agent.
+        // `collect explain` reads the store, which may be ahead of the agent.
         let claimed = all.iter().filter(|one| one["state"] == "claimed").count();
         let settled = status["converged"] == true && status["collected"] == claimed;
         if all.len() == 200 && settled {

@@ -66,7 +66,7 @@ impl Host {
         Host { host: host::Host::new(name), agent: None, graph: None }
     }
 
-    /// Starts its agent with these further arguments.
+    /// Starts the host's agent with these extra arguments.
     pub(crate) fn start(&mut self, words: &[&str]) {
         let mut command = program();
         command.args(["run", "--hostname", &self.name, "--prefix"]).arg(self.state()).args(words);
@@ -78,12 +78,12 @@ impl Host {
         self.agent = Some(self.spawn(command));
     }
 
-    /// The path of something in its folder.
+    /// The path of `name` in the host's folder.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder().join(name)
     }
 
-    /// Writes its graph file, in which `DIR` stands for its folder.
+    /// Writes the host's graph file. `DIR` in the text becomes the host's folder.
     pub(crate) fn graph(&mut self, text: &str) {
         let (file, draft) = (self.path("site.yaml"), self.path("site.new"));
         let text = text.replace("DIR", &self.folder().display().to_string());
@@ -92,7 +92,7 @@ impl Host {
         self.graph = Some(file);
     }
 
-    /// Runs `quorate WORDS` without a host.
+    /// Runs `quorate WORDS` without `--prefix`.
     pub(crate) fn plain(&self, words: &[&str]) -> Said {
         let mut command = program();
         Said::of(command.args(words).output().expect("the program starts"))
@@ -105,7 +105,7 @@ impl Host {
         Said::of(command.output().expect("the program starts"))
     }
 
-    /// Starts its agent as a member of a cluster of this size.
+    /// Starts the host's agent as a member of a cluster of this size.
     pub(crate) fn join(&mut self, size: u16, seed: Option<&str>) {
         let (size, client) = (size.to_string(), self.client_url());
         let peer = self.peer_url();
@@ -121,12 +121,12 @@ impl Host {
         self.host.peer = self.client + 1;
     }
 
-    /// Its client URL for TLS.
+    /// The host's `https://` client URL.
     pub(crate) fn secured_url(&self) -> String {
         format!("https://127.0.0.1:{}", self.client)
     }
 
-    /// Starts its agent as a member of a cluster of three with certificates.
+    /// Starts the host's agent as a member of a three-voter cluster that uses TLS.
     pub(crate) fn join_secured(&mut self, seed: Option<&str>, words: &[&str]) {
         let (client, peer) = (self.secured_url(), format!("https://127.0.0.1:{}", self.peer));
         let mut all = vec!["--ideal-cluster-size", "3", "--client-urls", &client];
@@ -162,7 +162,7 @@ impl Host {
         file
     }
 
-    /// The cluster status of this host, once it fulfils the condition.
+    /// Waits until `cluster status` on this host satisfies `wanted`, and returns that status.
     pub(crate) fn until(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let started = Instant::now();
         loop {
@@ -190,7 +190,7 @@ impl Host {
         self.agent.take().expect("an agent").end(crate::support::LONG).code()
     }
 
-    /// Signals the agent and waits for its end.
+    /// Signals the agent and waits until it exits.
     pub(crate) fn end_with(&mut self, with: Signal) -> Option<i32> {
         self.signal(with);
         self.end()
@@ -247,7 +247,7 @@ pub(crate) fn up(report: &Value) -> usize {
     hosts.iter().filter(|one| one["role"] == "voter" && one["member"]["up"] == true).count()
 }
 
-/// A host in a report.
+/// The entry for `host` in a cluster status report.
 pub(crate) fn of<'a>(report: &'a Value, host: &str) -> &'a Value {
     let hosts = report["cluster"]["hosts"].as_array().map(Vec::as_slice).unwrap_or_default();
     hosts.iter().find(|one| one["host"] == host).unwrap_or(&Value::Null)

@@ -71,7 +71,7 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
-    // etcd writes the committed state to its disk with the next write, so the last write may get
+    // Add a dummy write. etcd persists a commit only with the next write, so the last write may get
     // lost.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
@@ -83,7 +83,7 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
         said.err
     );
     hosts[1].kill();
-    // Its etcd ends a moment after its agent.
+    // Retry, because a killed agent's etcd keeps running for a moment.
     let (wanted, started) = ("a quorum is possible: 2 of 3 voters", std::time::Instant::now());
     let said = loop {
         let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
@@ -107,7 +107,8 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     assert_eq!(get(&hosts[0], "a").as_deref(), Some("kept"));
 }
 
-/// Two survivors of five. The first has older data than the second.
+/// Returns a cluster in which two of five voters survive. The first survivor has older data than
+/// the second.
 fn one_behind() -> Vec<Host> {
     let mut hosts = hosts(5, 5);
     hosts[0].kill();
@@ -132,7 +133,7 @@ fn recovery_from_older_survivor_needs_from_flag() {
     assert_eq!(get(&hosts[1], "late").as_deref(), Some("only on the others"));
 }
 
-/// The survivor with newer data no longer belongs to the cluster.
+/// After the recovery, the survivor with newer data no longer belongs to the cluster.
 #[test]
 fn recovery_from_named_older_survivor_uses_its_data() {
     let hosts = one_behind();

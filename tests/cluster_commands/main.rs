@@ -1,7 +1,7 @@
 //! `quorate cluster …` with real agents and a real etcd on loopback.
 //!
-//! Needs the etcd program: `QUORATE_ETCD`, or on PATH, or fetched below the target folder.
-//! Without one the tests fail.
+//! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
+//! directory, and fail if it is missing.
 
 mod changed;
 mod granted;

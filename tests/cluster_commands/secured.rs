@@ -107,7 +107,7 @@ fn cluster_with_certificate_files_recovers() {
     assert_eq!(alone(&hosts[0], 2)["cluster"]["uuid"], uuid);
 }
 
-/// After the change, no member can reach any other.
+/// Once all addresses have changed, no member can reach any other.
 #[test]
 fn cluster_recovers_after_all_addresses_changed() {
     let mut hosts = hosts(3, 3);
@@ -156,7 +156,7 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // h4 replaces h3, which had the key.
+    // h4 replaces h3, which had the CA's key.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {
@@ -189,8 +189,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         assert_eq!(has_key, host.name != "h3", "{}", host.name);
         assert!(!host.state().join("tls/next.key").exists(), "{}", host.name);
     }
-    // The certificate of the host that was off comes from the old CA, so it needs a token of the
-    // new one.
+    // The host that was off still has a certificate from the old CA, so the host needs a new join
+    // token.
     let token = hosts[2].cluster(&["token", "--json"]);
     let token = token.json()["token"].as_str().unwrap().to_owned();
     off.join_secured(Some(&seed), &["--token", &token]);

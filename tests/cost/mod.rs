@@ -77,7 +77,8 @@ fn idle_agent_with_1000_files_stays_asleep() {
     let before = switches(agent.pid());
     std::thread::sleep(Duration::from_secs(3));
     let woken = switches(agent.pid()) - before;
-    // Other tests use the same folder. A polling agent would wake up far more often.
+    // Allow a few wake-ups, because other tests use the same folder. A polling agent would wake up
+    // far more often.
     assert!(woken <= 10, "woken {woken} times in three seconds although nothing happened");
 }
 
@@ -97,7 +98,7 @@ fn idle_resource_uses_at_most_12_kib() {
 /// depends on timing.
 const COUNTED: &str = "trace=%file,fchmod,fsync,fdatasync,syncfs";
 
-/// CI installs strace. Elsewhere it may be missing.
+/// Whether to skip a test because strace is missing. In CI, tests are never skipped.
 fn no_strace() -> bool {
     Command::new("strace").arg("-V").output().is_err() && std::env::var_os("CI").is_none()
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, put, records};
 
-/// A deploy reaches all hosts within this time.
+/// The time limit for a deploy to reach all hosts.
 const FAST: Duration = Duration::from_secs(2);
 
 #[test]

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::support::host::{Host, healthy};
 use crate::support::{Agent, LONG, PROGRAM, wait_with};
 
-/// All keys of deploys begin with this.
+/// The prefix of all store keys that belong to deploys.
 const PREFIX: &str = "/quorate/1/deploy";
 
 /// The result of a command.
@@ -187,7 +187,7 @@ impl Cluster {
         self.write("site.yaml", &self.managing(names));
     }
 
-    /// The text of this graph file.
+    /// The text of the `site.yaml` that `manages` writes.
     pub(crate) fn managing(&self, names: &[&str]) -> String {
         let mut text = "graph: site\nresources:\n  file:\n".to_owned();
         for host in &self.hosts {
@@ -211,7 +211,7 @@ impl Cluster {
         self.out().join(host).join(name)
     }
 
-    /// Checks a file of each host.
+    /// Checks that the file `name` contains `text` on every host.
     pub(crate) fn all_have(&self, name: &str, text: &str) {
         for host in &self.hosts {
             assert_eq!(self.file(&host.name, name).as_deref(), Some(text), "{}", host.name);
@@ -225,7 +225,8 @@ impl Cluster {
         wait_with(LONG, what, || (self.file(host, name)? == text).then_some(()));
     }
 
-    /// When a file of a host entered its state. A run of its resource changes this.
+    /// The time when a host's file resource entered its current state. A run of the resource
+    /// updates this time.
     pub(crate) fn since(&self, host: &str, name: &str) -> Value {
         let status = self.agent(host).status();
         // Collected resources keep the name that they were exported with.
@@ -242,7 +243,7 @@ impl Cluster {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);
         }
-        // Outside of a checkout.
+        // Run the command outside any git checkout.
         command.current_dir(self.folder.path()).stdin(Stdio::null());
         command.arg("deploy").args(words).arg("--prefix").arg(self.hosts[0].state());
         command
@@ -264,7 +265,7 @@ impl Cluster {
         self.ask(&[words, &[directory]].concat())
     }
 
-    /// Uses the store like any client.
+    /// Calls `use_it` with a direct connection to the store.
     pub(crate) fn with_store<T, F: Future<Output = T>>(
         &self,
         use_it: impl FnOnce(EtcdStore) -> F,
@@ -275,7 +276,8 @@ impl Cluster {
         runtime.block_on(async { use_it(EtcdStore::new(Endpoints::new(urls, None, true))).await })
     }
 
-    /// The numbers of all deploys in the store, and of all deploys with data.
+    /// Returns two lists of deploy numbers: deploys with a record in the store, and deploys with
+    /// data in the store.
     pub(crate) fn stored(&self) -> [Vec<u64>; 2] {
         self.with_store(|store| async move {
             let records = store.keys(&deploy::prefix()).await.expect("etcd answers").entries;
@@ -322,7 +324,7 @@ impl Cluster {
     }
 }
 
-/// Writes these keys at once.
+/// Writes these keys in one transaction.
 pub(crate) async fn put(store: &EtcdStore, all: Vec<(String, Vec<u8>)>) {
     let put = |(key, value)| Op::Put { key, value, lease: None };
     let txn = Txn { when: Vec::new(), then: all.into_iter().map(put).collect() };
@@ -344,7 +346,7 @@ pub(crate) fn records(id: u64, files: &[(&str, &str)]) -> Vec<(String, Vec<u8>)>
     vec![(deploy::data_key(id, 0), data.to_vec()), (deploy::key(id), record.encode())]
 }
 
-/// Bytes that do not repeat.
+/// Returns `count` pseudo-random bytes.
 pub(crate) fn noise(count: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let words = std::iter::repeat_with(|| {

@@ -44,7 +44,7 @@ fn deploy_to_one_host_leaves_the_others_unchanged() {
     cluster.until("h2 is offline", |states| states["h2"] == "offline");
     cluster.ask(&["status"]).exits(0).says("h1 h3     converged on deploy 1\nh2        offline\n");
     assert_eq!(others(&cluster), before);
-    // The same directory for all hosts extends this deploy.
+    // Deploying the same directory to all hosts extends deploy 2 instead of creating deploy 3.
     cluster.deploy(&[]).exits(0).says("deploy 2  stored");
     assert_eq!(cluster.stored()[0], [1, 2]);
     cluster.all_have("motd", "two");
@@ -77,7 +77,8 @@ fn restarted_agent_withdraws_no_export() {
     assert_eq!(cluster.since("h3", "web"), since, "nothing happened there");
 }
 
-/// The old report of h2 names the right deploy, but h2 could have applied deploy 2 since then.
+/// The old report of h2 already names the rollback's target deploy, but h2 could have applied
+/// deploy 2 since then.
 #[test]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();

@@ -13,7 +13,8 @@ use crate::support::etcd::etcd;
 use crate::support::host::WITH_FAULTS;
 use crate::support::{Agent, LONG, wait_with};
 
-/// The lease of a killed command, and the time that a deploy may take.
+/// The time limit for the next deploy after a kill: 30 s until the killed command's lease expires,
+/// plus 2 s.
 const NEXT: Duration = Duration::from_secs(30 + 2);
 
 #[test]
@@ -55,7 +56,7 @@ fn killed_upload_is_not_noticed_and_is_removed_by_the_next() {
     assert_eq!(pieces, 1, "the others are removed");
 }
 
-/// The steps of an agent from the new record in the store to its own report.
+/// The steps that an agent takes between seeing a new deploy and reporting its progress.
 const STEPS: [&str; 5] =
     ["deploy-fetched", "deploy-saved", "deploy-loaded", "deploy-swapped", "deploy-recorded"];
 
@@ -96,7 +97,7 @@ fn killed_agent_runs_old_or_new_deploy_as_a_whole() {
         assert_eq!(agent.exit_code(LONG), 137, "{step}: {}", agent.log());
         files.iter().for_each(|name| drop(fs::remove_file(cluster.path(step, name))));
     }
-    // Without the store, the state directory decides.
+    // Stop the store, so that each agent has to use the deploy in its state directory.
     cluster.kill("h1");
     for step in STEPS {
         cluster.agents.insert(step.to_owned(), start(&cluster, step));

@@ -34,7 +34,7 @@ fn restarted_host_applies_its_deploy_without_a_quorum() {
     cluster.all_have("motd", "one");
 }
 
-/// An etcd that somebody else runs, at the client URL of a host.
+/// An external etcd that listens on the client URL of a host.
 struct Etcd {
     child: Child,
     folder: PathBuf,

@@ -1,5 +1,5 @@
-//! `quorate deploy` on clusters of agents as processes on loopback, each with a real etcd: what it
-//! stores, what the hosts do with it, and what is left after kills and losses.
+//! Tests `quorate deploy` with real agent and etcd processes on loopback: storing and applying
+//! deploys, and recovering from kills and data loss.
 
 mod changing;
 mod cluster;

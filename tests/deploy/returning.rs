@@ -1,6 +1,7 @@
 //! A host that loses the store after a new deploy returns to its previous deploy.
 //!
-//! Here the store fails. The toolkit's tests cut the network of a container instead.
+//! These tests simulate the loss by stopping the store. The toolkit's tests cut the network of a
+//! container instead.
 
 use std::fs;
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, noise, put, records};
 use crate::support::writer::Writer;
 
-/// The highest number of bytes of all deploys in the store.
+/// The maximum total size of the deploys in the store, in bytes.
 const STORED_MAX: u64 = 256 << 20;
 
 /// The numbers that `deploy list` shows.
@@ -24,7 +24,7 @@ fn listed(cluster: &Cluster) -> Vec<u64> {
 fn fifty_of_300_deploys_stay_and_can_be_restored() {
     let cluster = Cluster::new();
     let graph = cluster.managing(&["motd"]);
-    // These numbers have different lengths, which tests their order.
+    // Use numbers of four and five digits, to check that deploys are sorted numerically.
     let ids: Vec<u64> = (9_720..10_020).collect();
     for some in ids.chunks(30) {
         let of = |id: &u64| records(*id, &[("site.yaml", &graph), ("files/motd", &id.to_string())]);

@@ -100,7 +100,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
     assert!(put(&first.store, "/quorate/1/kv/a", "1").await);
     assert!(!put(&first.store, "/elsewhere", "1").await, "the role does not cover this key");
 
-    // A second client finds the record of the first.
+    // A second client finds the cluster record that the first client wrote.
     let other = Site::new("h2");
     let mut second = config(password("sesame"));
     second.host = quorate::ident::HostName::parse("h2").unwrap();

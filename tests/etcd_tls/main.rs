@@ -1,8 +1,8 @@
 //! TLS with real etcd processes on loopback: certificates from files and from the cluster's own CA,
 //! tokens, and rejected connections.
 //!
-//! Needs the etcd program, and etcdctl beside it: `QUORATE_ETCD`, or on PATH, or fetched below the
-//! target folder. Without one the tests fail.
+//! Needs the etcd program, and etcdctl beside it. The tests look for etcd in `QUORATE_ETCD`, on
+//! PATH and in the target directory, and fail if it is missing.
 
 mod existing;
 mod files;

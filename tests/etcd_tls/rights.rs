@@ -80,7 +80,7 @@ async fn renewal_rejects_names_of_other_live_hosts() {
     assert!(said.contains("`h1` belongs to h1"), "{said}");
     let said = ask(&["h2", "127.0.0.1", "localhost"]).await;
     assert!(said.contains("BEGIN CERTIFICATE"), "agents of one machine share addresses: {said}");
-    // A token can allow a new host to share a name, as behind address translation.
+    // A token can allow a new host to share a name, which is needed behind NAT.
     let ask_with = async |shared: &[&str]| {
         let shared = shared.iter().map(|name| (*name).to_owned()).collect();
         let wanted = Request::SharedToken { seconds: 60, uses: 1, shared };

@@ -1,5 +1,5 @@
 //! Tests the table "Control who can write" in the book, cell by cell: with `http://`, with
-//! `https://`, and after `auth enable`. The requests come from etcd's own tool.
+//! `https://`, and after `auth enable`. The requests are sent with `etcdctl`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -243,7 +243,7 @@ async fn certificates_are_renewed_before_they_expire() {
     until(&client, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
     let held = |site: &Site| std::fs::read(site.path("state/tls/host.crt")).unwrap();
     let before = [held(&first), held(&site)];
-    // The first certificates have expired, so everything depends on the renewed ones.
+    // Wait until the first certificates expire, so that only the renewed ones work.
     tokio::time::sleep(Duration::from_secs(16)).await;
     assert_ne!([held(&first), held(&site)], before);
     let url = first.client_url();

@@ -102,7 +102,7 @@ fn export_is_published_after_the_resources_before_it() {
     assert_eq!(site.status("web1", "exports"), 1);
     std::fs::write(folder.join("go"), "").expect("a file");
     holds(&site, "cert", "c");
-    // The exec fails again, and the agent restarts meanwhile.
+    // Restart the agent with the exec failing again. The export must stay published.
     drop(web1);
     std::fs::remove_file(folder.join("go")).expect("a file");
     let _web1 = Agent::start(folder, &site.etcd, "web1", web);
@@ -208,7 +208,8 @@ fn withdrawn_file_is_removed_by_the_next_run() {
     holds(&site, "here/a", "a\n");
     wait_for("the directory", std::slice::from_ref(&site.lb1), || here.join("d").is_dir());
     rests(&site);
-    // The directory cannot be removed now, and the file is withdrawn while no agent collects.
+    // Put a file into the directory, so that its removal fails. Then withdraw the export `a` while
+    // the collecting agent is down.
     std::fs::write(here.join("d/mine"), "").expect("a file");
     drop(web1);
     let web1 = site.web1(&["a", "b"], &[]);

@@ -26,8 +26,8 @@ pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: her
     content: \"{% for e in exports %}{{ e.name }}\\n{% endfor %}\"\n- rule: files\n  kind: \
     file\n  into: DIR/here/\n";
 
-/// One etcd, an agent `lb1` that collects, and `seen`, which receives the same events as `lb1` and
-/// counts them.
+/// One etcd, an agent `lb1` that collects, and `seen`, a store client that receives the same events
+/// as `lb1` and counts them.
 pub(super) struct Site {
     pub(super) etcd: Etcd,
     pub(super) folder: tempfile::TempDir,
@@ -109,7 +109,7 @@ impl Site {
         self.seen.forget();
     }
 
-    /// Number of changes received since the last `forget`: of presences, and of exports.
+    /// The numbers of presence changes and of export changes received since the last `forget`.
     fn received(&self) -> [usize; 2] {
         let files =
             self.seen.received_below(&keys::slot_prefix(&ExportTopic::new("default", "file")));

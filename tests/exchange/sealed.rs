@@ -12,7 +12,7 @@ use super::{Agent, Etcd, LONG, wait_for};
 /// The secret that no other host may read.
 const SECRET: &str = "correct-horse-battery-staple";
 
-/// A host that exports a file only for two other hosts.
+/// A graph that exports a file only for two other hosts.
 fn exporting(content: &str) -> String {
     format!(
         "graph: g
@@ -27,7 +27,7 @@ resources:
     )
 }
 
-/// A host that collects all files.
+/// A graph that collects all files.
 fn collecting(name: &str) -> String {
     format!(
         "graph: g

@@ -112,7 +112,8 @@ fn state_of_released_version_opens() {
     fs::remove_dir_all(FILES).expect("the files of this test");
 }
 
-/// Collects keys of an old answer that a new one lacks. The first element of a list stands for all.
+/// Collects keys of an old answer that a new one lacks. In lists, only the first element is
+/// compared.
 fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
@@ -173,7 +174,7 @@ fn offered(help: &str) -> BTreeSet<&str> {
     found
 }
 
-/// A program of another project, written against the library of that commit.
+/// A program of another project, written against the library of commit 1ad41e5.
 mod library {
     include!("../compat/library.rs.txt");
 

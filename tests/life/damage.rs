@@ -38,7 +38,7 @@ fn comes_back_after(what: &str, damage: impl FnOnce(&[Host; 3])) {
     let (hosts, [first, second, mut third]) = three();
     let writer = Writer::start(&[&hosts[0], &hosts[1]]);
     let old = hosts[2].identity("member");
-    // Long enough to fill the log a little.
+    // This wait gives the writer time to add some entries to etcd's log.
     wait_with(
         LONG,
         || "the leader is seen".into(),
@@ -122,7 +122,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The identity is gone, too. The name is free once its lease has ended.
+/// The host loses its identity along with its data. It can use its host name again once the old
+/// lease has expired.
 #[test]
 fn host_rejoins_after_its_state_directory_was_deleted() {
     let (hosts, [first, second, mut third]) = three();
@@ -155,7 +156,7 @@ fn host_rejoins_after_its_state_directory_was_deleted() {
     writer.end();
 }
 
-/// No other host has the data, so it stays in place.
+/// No other host has the data, so the damaged data is not archived.
 #[test]
 fn only_member_keeps_its_damaged_data() {
     let host = Host::new("h1");
@@ -184,7 +185,7 @@ fn first_host_killed_at_creation_starts_with_new_data() {
     healthy(&[&agent], 1);
     agent.kill();
     let uuid = host.identity("cluster_uuid");
-    // Keeps the checksum, the ids and the mark of the first snapshot.
+    // Zero the log except for its header: the checksum, the IDs and the first snapshot marker.
     let log = OpenOptions::new().write(true).open(log_of(&host)).expect("a test's own file");
     log.write_all_at(&[0; 1 << 20], 0x50).expect("a test's own file");
     fs::remove_file(host.state().join("etcd/member/snap/db")).expect("a test's own file");

@@ -34,7 +34,7 @@ fn shipped(host: &Host, name: &str) -> String {
     path.display().to_string()
 }
 
-/// The first published example, and the corrected one.
+/// Runs the example `etcd1-uncorrected`, and then its corrected version.
 #[test]
 fn graph_without_directory_names_it_and_heals() {
     let host = Host::new("h1");
@@ -64,7 +64,7 @@ fn collected_resources_share_one_directory() {
     let host = Host::new("h1");
     let state = host.state().display().to_string();
     let run = |graph: &str| {
-        // This agent has no cluster, so its exports end with it.
+        // This agent has no cluster, so its exports disappear when it exits.
         let words = ["--hostname", "h1", "--prefix", &state, "--converged-timeout", "1", "yaml"];
         let words = words.into_iter().chain([graph]).map(str::to_owned);
         let mut agent = host.start_with(&words.collect::<Vec<_>>());
@@ -86,7 +86,8 @@ fn collected_resources_share_one_directory() {
     assert_eq!(made, ["dir", "x", "z"]);
 }
 
-/// etcd cannot listen on names, so the agent resolves them. Other hosts receive them as typed.
+/// etcd cannot listen on names, so the agent resolves them. Other hosts receive the unresolved
+/// names.
 #[test]
 fn host_names_in_urls_are_advertised_as_typed() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -212,7 +213,7 @@ fn agent_names_missing_seed_and_joins_when_it_is_up() {
 }
 
 /// Three agents on one machine, each with `--tmp-prefix`. Then one is killed and started again
-/// without it.
+/// without that flag.
 #[test]
 fn three_commands_create_a_cluster_with_unique_names() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

@@ -40,7 +40,7 @@ fn joining_host_killed_at_any_step_joins_at_next_start() {
     }
 }
 
-/// Each host skips itself in the list of seeds, under any name.
+/// Each host skips itself in the list of seeds, whichever of its names the list uses.
 #[test]
 fn hosts_with_the_same_seed_form_a_cluster() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -53,7 +53,7 @@ fn hosts_with_the_same_seed_form_a_cluster() {
     healthy(&agents.each_ref(), 3);
 }
 
-/// A program in place of etcd.
+/// Writes a script that stands in for etcd, and returns its path.
 fn stand_in(host: &Host, does: &str) -> PathBuf {
     let path = host.folder().join("etcd");
     let text = format!(
@@ -178,7 +178,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, as when it was \
         created; this member ignores its own values, 80 and 800";
     assert!(log.contains(said), "{log}");
-    // The first host is away, and the flags differ.
+    // The cluster's timings still apply after a restart with other flags while the first host is
+    // down.
     drop(first);
     second.kill();
     let second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));

@@ -1,8 +1,8 @@
 //! Agents are killed at random moments while a cluster is created and while a host joins or leaves.
 //! No etcd stays behind, the next start works, and no incomplete member remains.
 //!
-//! Each moment follows from its number, so a long run can be resumed: `QUORATE_KILLS=0..500` tries
-//! 500 moments, `QUORATE_KILLS=17` one.
+//! The moment of each kill is computed from a sequence number, so a long run can be resumed:
+//! `QUORATE_KILLS=0..500` tries 500 moments, `QUORATE_KILLS=17` one.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ fn moment(n: usize) -> Moment {
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         within.start + (mixed ^ (mixed >> 31)) % (within.end - within.start)
     };
-    // The usual duration on two cores, and a little more.
+    // The maximum delay is slightly longer than the operation usually takes on two cores.
     let (during, most) =
         [(During::Founding, 1_400), (During::Joining, 1_600), (During::Leaving, 400)][n % 3];
     let decider = during != During::Founding && n / 3 % 3 == 2;
@@ -52,7 +52,7 @@ fn kill(host: &Host, agent: &mut Agent) {
     assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
 }
 
-/// Kills the first start of a separate host, which creates its own cluster.
+/// Kills the agent of a separate host while it creates its own cluster.
 fn founds(after: Duration) {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
@@ -79,8 +79,7 @@ impl Site {
         insist(|| self.hosts[n].again(&self.hosts[0]))
     }
 
-    /// The host whose etcd leads, if it is one of the first two, or else the first host. Its agent
-    /// is the controller.
+    /// The index of the controller's host: 1 if h2 is the leader, otherwise 0.
     fn decider(&self) -> usize {
         let status = self.agents[0].until(LONG, |s| s["cluster"]["leader"].is_string());
         usize::from(status["cluster"]["leader"] == "h2")

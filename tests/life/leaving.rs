@@ -1,7 +1,8 @@
-//! The first host leaves its cluster, by the command and by both signals. The others keep its data.
+//! The first host leaves its cluster, through `cluster leave` or through either of two signals. The
+//! other hosts keep the data.
 //!
-//! By default, the test tries each size once, in different ways. `QUORATE_LEAVES=20` tries every
-//! size 20 times in every way.
+//! By default, the test tries each cluster size once, and varies the way of leaving.
+//! `QUORATE_LEAVES=20` tries every size 20 times in every way.
 
 use std::process::{Command, Stdio};
 use std::time::Instant;

@@ -15,7 +15,7 @@ fn position(hosts: &[Host], name: &str) -> usize {
     hosts.iter().position(|host| host.name == name).expect("one of the hosts")
 }
 
-/// `cargo xtask bench cluster --rows A7 --rounds 100` measures this time.
+/// `cargo xtask bench cluster --rows A7 --rounds 100` measures how long writes pause.
 #[test]
 fn writes_resume_within_3_seconds_after_leader_fails() {
     for freezes in [false, true] {
@@ -107,8 +107,8 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
         count == 3 && voters(s) == 3
     });
     println!("both are out {:?} after they were killed", killed.elapsed());
-    // The lease of a name can end up to 21 s after its host died, if the leader of etcd changes
-    // meanwhile.
+    // The lease on a host name can expire up to 21 s after its host died, if the leader of etcd
+    // changes meanwhile.
     assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
     agents[3] = start(3);
     agents[4] = start(4);

@@ -23,7 +23,7 @@ resources:
     path: /x/other
     content: other
 ";
-/// How many sites run at once: agents wait most of the time.
+/// The number of cases that run in parallel. It can be high, because the agents mostly wait.
 const AT_ONCE: usize = 12;
 /// Number of runs without `QUORATE_OPTIONS`.
 const USUAL: usize = 12;

@@ -66,8 +66,8 @@ fn member_is_listed_at_its_new_address_after_a_move() {
     assert!(written.gap < Duration::from_secs(2), "{written:?}");
 }
 
-/// All other hosts have moved, so the removed member's etcd cannot reach them. Their answers also
-/// arrive after the starting agent has stopped waiting.
+/// All other hosts have new addresses, so the removed member's etcd cannot reach them. Their
+/// answers also arrive after the starting agent has stopped waiting.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();
@@ -127,7 +127,7 @@ fn rolling_etcd_upgrade_loses_no_write() {
     assert_eq!(written.failed, 0, "{written:?}");
     let after: Vec<_> = hosts.iter().map(|host| host.identity("member")).collect();
     assert_eq!(after, before, "they are the same members");
-    // A host that joins later works with them.
+    // A host that joins later works with the upgraded members.
     let fourth = Host::new("h4");
     let mut command = Command::new(PROGRAM);
     command.arg("run").args(fourth.words(&[&hosts[0]])).env("QUORATE_ETCD", &next);
@@ -140,7 +140,8 @@ fn rolling_etcd_upgrade_loses_no_write() {
     }
 }
 
-/// The cluster has room, but does not accept a host with the old version of etcd.
+/// The cluster has room for another member, but does not accept a host with the old version of
+/// etcd.
 fn older_ones_are_left_out(hosts: &[Host; 3], decides: &Agent, mut leaves: Agent) {
     let fifth = Host::new("h5");
     let fifth_agent = fifth.start(&[&hosts[0]]);

@@ -168,7 +168,7 @@ fn state_of_one_cluster_is_rejected_at_seed_of_another() {
     second.role(LONG, "learner");
     assert_eq!(second.stop(Signal::SIGTERM, LONG).0, 0);
     fs::remove_dir_all(host.state().join("etcd")).unwrap();
-    // No host of its own cluster answers.
+    // No host of the original cluster answers.
     drop(first);
     let sentence = format!(
         "seed {} is in cluster *, but this host belongs to cluster {}; correct `--seeds`, or run \

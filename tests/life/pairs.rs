@@ -1,5 +1,5 @@
-//! A joining host is killed at each of its nine steps while the controller is killed at each of its
-//! seven.
+//! Kills both a joining host and the controller. Each case pairs one of the joining host's nine
+//! steps with one of the controller's seven steps.
 //!
 //! By default, the test tries seven pairs, one for each step of the controller.
 //! `QUORATE_PAIRS=0..63` tries all pairs, `QUORATE_PAIRS=17` one.
@@ -37,7 +37,7 @@ const DECIDER: [&str; 7] = [
     "promote-made",
     "promote-closed",
 ];
-/// Allowed seconds after the last kill: 15, and `--dead-after`.
+/// The time limit for recovery after the last kill: 15 s plus `--dead-after`.
 const CONVERGED: Duration = Duration::from_secs(15 + 3);
 
 /// The pairs to try.
@@ -47,7 +47,7 @@ fn wanted() -> Vec<usize> {
     numbers("QUORATE_PAIRS", usual)
 }
 
-/// Starts a host of a cluster of five that dies at this step.
+/// Starts an agent for a cluster of five. The agent dies at the step that `fault` names.
 fn start(host: &Host, seed: Option<&Host>, fault: Option<String>) -> Agent {
     let mut words = host.words(&seed.into_iter().collect::<Vec<_>>());
     let size = words.iter().position(|word| word == "--ideal-cluster-size").expect("a size");
@@ -58,7 +58,7 @@ fn start(host: &Host, seed: Option<&Host>, fault: Option<String>) -> Agent {
     host.spawn(command)
 }
 
-/// Records in the store that should be gone.
+/// Returns an error if the store has leftover records of a membership change.
 fn left_over(hosts: &[Host]) -> Result<(), String> {
     let urls = hosts.iter().map(Host::client_url).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

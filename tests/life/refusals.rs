@@ -214,7 +214,7 @@ fn state_without_valid_identity_is_rejected() {
     healthy(&[&agent], 1);
 }
 
-/// The whole state directory of another host, and the data of another member.
+/// Swaps first the etcd data of two hosts, and then a whole state directory.
 #[test]
 fn data_of_another_member_is_rejected_without_a_quorum() {
     let hosts = ["h1", "h2"].map(Host::new);

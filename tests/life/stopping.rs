@@ -26,7 +26,7 @@ fn in_time(what: &str, (code, took): (i32, Duration), wanted: i32, seconds: u64)
     assert!(took < Duration::from_secs(seconds), "{what}: {took:?}");
 }
 
-/// SIGINT in each role. Then all hosts start again in another order.
+/// Sends SIGINT to an agent in each role. Then all hosts start again in another order.
 #[test]
 fn every_role_leaves_within_3_seconds() {
     let (hosts, agents) = three();
@@ -67,7 +67,7 @@ fn every_role_leaves_within_3_seconds() {
     writer.end();
 }
 
-/// The first host leads when it leaves.
+/// The first host is the leader at the moment when it leaves.
 #[test]
 fn writes_continue_after_first_host_leaves() {
     let (hosts, [mut founder, mut second, mut third]) = three();
@@ -111,7 +111,7 @@ fn host_that_leaves_at_once_releases_its_name() {
     assert!(read(&hosts[1], PerHost::Host.of("h2")).is_some());
 }
 
-/// SIGTERM on the leader, on a follower, and on a host that waits for a quorum.
+/// Sends SIGTERM to the leader, to a follower, and to a host that waits for a quorum.
 #[test]
 fn every_role_stops_within_3_seconds_and_stays_a_member() {
     let (hosts, mut agents) = three();
@@ -128,7 +128,7 @@ fn every_role_stops_within_3_seconds_and_stays_a_member() {
     healthy(&again.each_ref(), 3);
 }
 
-/// The other hosts hang, so the agent cannot finish its waits.
+/// The other hosts hang, so the stopping agent keeps waiting for them.
 #[test]
 fn second_signal_skips_waits_and_third_ends_everything() {
     let (hosts, [mut first, mut second, _third]) = three();
@@ -204,7 +204,7 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }
 
-/// The old etcd is still ending, and its ports are not free yet.
+/// The old etcd is still shutting down, and its ports are not free yet.
 #[test]
 fn agent_restarted_right_after_a_kill_is_accepted() {
     let host = Host::new("h1");
@@ -222,7 +222,7 @@ fn agent_restarted_right_after_a_kill_is_accepted() {
 #[test]
 fn etcd_survives_ctrl_c_until_leadership_has_moved() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
-    // Without `exec`, some shells stay, receive the signal too, and exit with 130.
+    // Without `exec`, some shells keep running, receive the signal too, and exit with 130.
     let line: Vec<String> =
         std::iter::once(format!("exec {PROGRAM} run")).chain(hosts[0].words(&[])).collect();
     let mut at_terminal = Command::new("script")

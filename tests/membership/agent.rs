@@ -1,4 +1,4 @@
-//! One agent as a value: the pure parts of the real agent, and a shell that only passes events and
+//! One simulated agent: the pure parts of the real agent, and a shell that only passes events and
 //! commands between them.
 
 use std::collections::VecDeque;
@@ -38,7 +38,7 @@ pub(crate) struct Agent {
     pub(crate) role: Role,
     pub(crate) claim: Option<NameClaim>,
     refresh_at: u64,
-    /// How its etcd has ended, until the agent has received that event.
+    /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
     /// The name claim that the agent held when it offered to become a member.
     held: Option<NameClaim>,
@@ -47,9 +47,9 @@ pub(crate) struct Agent {
     ladder: Option<Leave>,
     /// When the agent decided to leave, and whether its plan predicted that it would leave.
     plan: Option<(u64, bool)>,
-    /// Whether there were no recent faults when it was asked to stop.
+    /// Whether there were no recent faults when the agent was asked to stop.
     pub(crate) calm: bool,
-    /// Whether it has stopped its controller and the refresh of its claim.
+    /// Whether the agent has stopped acting as controller and refreshing its name claim.
     ceased: bool,
     pub(crate) decider: Option<Decider>,
 }
@@ -80,7 +80,7 @@ impl World {
         };
         let first = startup::decide(facts);
         if matches!(first, Start::RefuseData | Start::RefuseLost | Start::RefuseForeign) {
-            // A supervisor starts it again later.
+            // A supervisor starts the agent again later.
             return;
         }
         let name = host.name.clone();
@@ -400,7 +400,7 @@ impl World {
         self.go(i, agent, commands);
     }
 
-    /// Continues the shutdown. Returns false at its end.
+    /// Continues the shutdown. Returns false once the shutdown is complete.
     fn climb(&mut self, i: usize, agent: &mut Agent) -> bool {
         let now = self.clock(agent);
         let ended = agent.child_ended.take();

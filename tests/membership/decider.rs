@@ -21,15 +21,15 @@ use super::world::{Luck, TICK, World};
 const FRESH: u64 = 2_000;
 /// Time until a voter that does not answer counts as dead, in milliseconds.
 const DEAD_AFTER: u64 = 10_000;
-/// After a fault or a new desired size, decisions may not match the true state for this long: the
-/// maximum age of an observation, and one tick.
+/// How long decisions may be based on outdated state after a fault or a new desired size: the
+/// maximum age of an observation plus one tick.
 pub(crate) const SETTLED: u64 = FRESH + TICK;
 
 /// The state of a controller.
 pub(crate) struct Decider {
     clocks: Clocks,
     look_at: u64,
-    /// Its next action, and when the slow machine runs it.
+    /// The controller's next action, and when it runs. The delay simulates a slow machine.
     pending: Option<(Pending, u64)>,
 }
 
@@ -214,7 +214,8 @@ impl World {
         fence: LeaderClaim,
     ) {
         let (seen, observation) = looked;
-        // Lose these requests more often, because this test is about their consequences.
+        // Lose these requests more often, because this test is about the consequences of such
+        // losses.
         let luck = match (self.ask(i), self.dice.below(10)) {
             (Some(Luck::Lost) | None, _) | (_, 0) => Luck::Lost,
             (_, 1) => Luck::Mute,
@@ -313,8 +314,8 @@ impl World {
         }
     }
 
-    /// Whether a host's etcd has been unreachable for too short a time to count as dead. That time
-    /// is `DEAD_AFTER`, or ten times as long if its agent has kept running.
+    /// Whether a host's etcd has been unreachable for too short a time to count as dead. The
+    /// threshold is `DEAD_AFTER`, or ten times as long if its agent has kept running.
     fn is_brief(&self, i: usize) -> bool {
         let host = &self.hosts[i];
         let silent = self.now - host.reached_at;

@@ -20,15 +20,15 @@ use super::etcd::Etcd;
 
 /// Length of a step in milliseconds.
 pub(crate) const TICK: u64 = 100;
-/// End of the faults, in milliseconds.
+/// The simulated time at which faults stop, in milliseconds.
 const TROUBLE: u64 = 300_000;
 /// End of the simulation. After the last fault, there is time for all pauses, quarantines and
 /// deadlines to end.
 const END: u64 = 600_000;
 /// The id of the cluster in every answer.
 pub(crate) const CLUSTER: u64 = 7;
-/// Number of entries that a member without data lacks. It is more than a learner may lack when it
-/// becomes a voter.
+/// How many log entries a member without data lags behind. A learner with this lag cannot be
+/// promoted.
 const LOG: u64 = 10_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -53,20 +53,20 @@ pub(crate) struct Folder {
     pub(crate) phase: Phase,
     pub(crate) uuid: Option<String>,
     pub(crate) member: Option<u64>,
-    /// The member whose etcd data it has.
+    /// The member whose etcd data is in the directory.
     pub(crate) data: Option<u64>,
-    /// The peer URLs of the members when it joined.
+    /// The peer URLs of the members when this host joined.
     pub(crate) list: Vec<String>,
 }
 
 /// An etcd process.
 pub(crate) struct Child {
-    /// Its member, once it has started.
+    /// The etcd member ID, once the process has started.
     pub(crate) member: Option<u64>,
     mode: Mode,
     ready_at: u64,
     frozen_until: u64,
-    /// When it has the whole log.
+    /// The time at which this etcd catches up with the leader's log.
     caught_up_at: u64,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Host {
     /// for a health check to miss do not count.
     pub(crate) reached_at: u64,
     reached_since: Option<u64>,
-    /// Until this time, its etcd does not become ready as a new member.
+    /// Until this time, the host's etcd does not become ready as a new member.
     lame_until: u64,
 }
 
@@ -101,9 +101,9 @@ impl Host {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Luck {
     Good,
-    /// It was executed, but the answer got lost.
+    /// The request was executed, but the answer got lost.
     Mute,
-    /// It never arrived.
+    /// The request never arrived.
     Lost,
 }
 
@@ -358,7 +358,7 @@ impl World {
             return;
         }
         let ended = match child.member {
-            // It learns of its removal from the other members.
+            // A member learns of its removal from the other members.
             Some(id) => self.removed(i, id).then_some(Cause::Logged(Class::Removed)),
             None => self.boot(i, child.mode),
         };
@@ -473,7 +473,7 @@ impl World {
                 return;
             }
         }
-        // Every other fault also ends a network partition, so that none lasts for ever.
+        // Any fault other than a partition heals the network, so that no partition lasts for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 

@@ -30,7 +30,7 @@ COMP_POINT=${#COMP_LINE}
 for word in "${COMPREPLY[@]}"; do echo "$word"; done
 "#;
 
-/// Replaces the shell's own function and prints the suggestions.
+/// A zsh script that overrides `compadd` to print the suggestions.
 const ZSH: &str = r#"
 compdef() { }
 compadd() { shift; print -rl -- "$@" }

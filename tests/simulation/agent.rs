@@ -50,18 +50,18 @@ pub(crate) struct Agent {
     pub(crate) flights: BTreeMap<RunId, VertexId>,
     /// Resources that have succeeded at least once in this process.
     well: BTreeSet<VertexId>,
-    /// The last time when it was converged.
+    /// The last time when the agent was converged.
     pub(crate) converged: Option<u64>,
 }
 
 /// The requests of an agent to the store.
 pub(crate) struct Wish {
     pub(crate) txns: Vec<Txn>,
-    /// The presence to write, which needs a lease. It is written with the last transaction.
+    /// The presence record to write, which needs a lease. It is written with the last transaction.
     pub(crate) claim: Option<Claim>,
 }
 
-/// A presence that the agent wants to write.
+/// A presence record that the agent wants to write, to show that its host is online.
 pub(crate) struct Claim {
     pub(crate) key: String,
     pub(crate) value: Vec<u8>,

@@ -15,7 +15,7 @@ use quorate::store::{Batch, Change, Snapshot};
 use super::agent::{Agent, Claim, Deed, Wish, claimed};
 use super::store::Store;
 
-/// End of the faults, in milliseconds.
+/// The simulated time at which faults stop, in milliseconds.
 const TROUBLE: u64 = 120_000;
 /// End of the simulation. After the last fault, there is time for all leases and waits to end.
 const END: u64 = 300_000;
@@ -42,12 +42,13 @@ struct Host {
     /// The content of each file. The path of a directory ends with a slash, and its content is
     /// empty.
     disk: BTreeMap<String, String>,
-    /// The version of its graph file.
+    /// The version of the host's graph file.
     version: u64,
     agent: Option<Agent>,
-    /// The number of its current agent. Events for earlier agents are dropped.
+    /// The sequence number of the host's current agent. Events for earlier agents are dropped.
     boot: u64,
-    /// The number of its current connection. Events for earlier connections are dropped.
+    /// The sequence number of the host's current connection. Events for earlier connections are
+    /// dropped.
     link: u64,
     connected: bool,
     /// Arrival time of the last event. Events arrive in order, so later ones cannot arrive earlier.
@@ -435,7 +436,7 @@ impl World {
     }
 }
 
-/// The write of a presence, with the current lease or a new one.
+/// Returns the operation that writes a presence record, with the current lease or a new one.
 fn bound(agent: &mut Agent, store: &mut Store, claim: Claim, now: u64) -> quorate::store::Op {
     let lease = agent.lease().filter(|lease| store.refresh(*lease, now));
     let lease = lease.unwrap_or_else(|| store.grant(now));

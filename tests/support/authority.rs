@@ -24,7 +24,7 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), file, folder }
     }
 
-    /// A certificate and its key for these names, valid until this year.
+    /// A certificate and its key for these names, valid until the year `until`.
     pub(crate) fn issue(&self, stem: &str, names: &[&str], until: i32) -> (PathBuf, PathBuf) {
         let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("names");

@@ -53,7 +53,7 @@ pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     }
 }
 
-/// A host with its folder and its ports, started any number of times.
+/// A host with its folder and its ports. Its agent can be started any number of times.
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) client: u16,
@@ -69,7 +69,7 @@ impl Host {
         Host { name: name.into(), client, peer: client + 1, folder }
     }
 
-    /// Its folder; the state is in `state` below it.
+    /// The host's folder. Its subfolder `state` is the state directory.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -111,17 +111,17 @@ impl Host {
         words
     }
 
-    /// Starts its agent.
+    /// Starts the host's agent.
     pub(crate) fn start(&self, seeds: &[&Host]) -> Agent {
         self.start_with(&self.words(seeds))
     }
 
-    /// Starts its agent with the original command. The first host gets no seed.
+    /// Starts the host's agent with the original command. The first host gets no seed.
     pub(crate) fn again(&self, founder: &Host) -> Agent {
         if self.name == founder.name { self.start(&[]) } else { self.start(&[founder]) }
     }
 
-    /// Starts its agent as a client with this graph.
+    /// Starts the host's agent as a client with this graph.
     pub(crate) fn client(&self, seeds: &[&Host], graph: &[&str]) -> Agent {
         let mut words = vec!["--hostname".to_owned(), self.name.clone()];
         words.extend(["--prefix".into(), self.state().display().to_string()]);
@@ -133,26 +133,26 @@ impl Host {
         self.start_with(&words)
     }
 
-    /// Sends a signal to its etcd.
+    /// Sends a signal to the host's etcd.
     pub(crate) fn signal_etcd(&self, signal: Signal) {
         for pid in self.etcds() {
             kill(Pid::from_raw(pid), signal).expect("a signal");
         }
     }
 
-    /// Starts its agent with these arguments after `run`.
+    /// Starts the host's agent with these arguments after `run`.
     pub(crate) fn start_with(&self, words: &[String]) -> Agent {
         self.spawn(self.command(words))
     }
 
-    /// The command of its agent with these arguments after `run`.
+    /// The command that starts the host's agent, with these arguments after `run`.
     pub(crate) fn command(&self, words: &[String]) -> Command {
         let mut command = Command::new(PROGRAM);
         command.arg("run").args(words).env("QUORATE_ETCD", etcd());
         command
     }
 
-    /// Starts a command as its agent.
+    /// Starts a command as the host's agent.
     pub(crate) fn spawn(&self, command: Command) -> Agent {
         static RUNS: AtomicU16 = AtomicU16::new(0);
         let run = RUNS.fetch_add(1, Ordering::Relaxed);
@@ -160,8 +160,8 @@ impl Host {
         Agent::spawn(command, self.state(), log)
     }
 
-    /// Its start must be rejected with this exit code and message (`*` stands for anything), and
-    /// must leave its state directory unchanged.
+    /// Starts the agent and checks that it fails with this exit code and message (`*` is a
+    /// wildcard). The state directory must stay unchanged.
     pub(crate) fn refused(&self, words: &[String], code: i32, sentence: &str) -> Duration {
         self.refused_as(self.command(words), code, sentence)
     }
@@ -175,8 +175,8 @@ impl Host {
         took
     }
 
-    /// Runs something that must leave the state directory of its running agent unchanged. Meanwhile
-    /// the agent and its etcd are stopped, so that they write nothing.
+    /// Checks that `something` leaves the state directory of `agent` unchanged. Meanwhile the agent
+    /// and its etcd are paused, so that they write nothing.
     pub(crate) fn untouched_by(&self, agent: &Agent, something: impl FnOnce()) {
         let still = Still::now(self, agent);
         let before = wait_with(
@@ -193,12 +193,12 @@ impl Host {
         drop(still);
     }
 
-    /// The processes that run etcd on its data.
+    /// The IDs of the etcd processes that use this host's data.
     pub(crate) fn etcds(&self) -> Vec<i32> {
         etcds(&self.state())
     }
 
-    /// A field of its `identity.json`.
+    /// A field of the host's `identity.json`.
     pub(crate) fn identity(&self, field: &str) -> Value {
         let text = fs::read(self.state().join("identity.json")).expect("an identity");
         let identity: Value = serde_json::from_slice(&text).expect("a readable identity");
@@ -215,7 +215,7 @@ impl Host {
     }
 }
 
-/// Processes that are stopped until this is dropped.
+/// Processes that are paused until this guard is dropped.
 struct Still(Vec<Pid>);
 
 impl Still {

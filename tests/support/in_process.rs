@@ -15,7 +15,7 @@ use super::etcd::{etcd, ports};
 /// A time limit that is long enough for every step, even on a loaded machine with two cores.
 pub(crate) const LONG: Duration = Duration::from_secs(super::LONG);
 
-/// A host with its folder and its ports, started any number of times.
+/// A host with its folder and its ports. Its agent can be started any number of times.
 pub(crate) struct Site {
     pub(crate) name: String,
     dir: tempfile::TempDir,
@@ -94,7 +94,7 @@ pub(crate) async fn refused(config: Config) -> (u8, String) {
     (error.exit_code(), error.to_string())
 }
 
-/// Waits until the status fulfils the condition, or fails with the last one.
+/// Waits until the status fulfils the condition. After a timeout, panics with the last status.
 pub(crate) async fn until(
     handle: &ClusterHandle,
     what: &str,
@@ -167,7 +167,7 @@ impl Authority {
     }
 }
 
-/// Whether a peer port lists the members to the host with this state.
+/// Whether a peer port returns the member list to a client that uses the certificate in `state`.
 pub(crate) async fn listed(port: u16, state: &Path) -> bool {
     let answer = exchange(port, "GET /members HTTP/1.0\r\n\r\n", state, true).await;
     answer.contains("peerURLs")
@@ -180,7 +180,7 @@ pub(crate) async fn post(port: u16, path: &str, body: &str, state: &Path, own: b
     exchange(port, &request, state, own).await
 }
 
-/// The answer of a port with TLS.
+/// Sends a request to a port over TLS, and returns the response.
 async fn exchange(port: u16, request: &str, state: &Path, own: bool) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::rustls::crypto::ring;
@@ -209,7 +209,7 @@ async fn exchange(port: u16, request: &str, state: &Path, own: bool) -> String {
     // A server that rejects the certificate may have closed the connection already.
     stream.write_all(request.as_bytes()).await.ok();
     let mut answer = Vec::new();
-    // The connection can end without a TLS message.
+    // The connection can end without a TLS close notification.
     stream.read_to_end(&mut answer).await.ok();
     String::from_utf8_lossy(&answer).into_owned()
 }

@@ -44,7 +44,7 @@ pub(crate) fn wait_with<T>(
     found.unwrap_or_else(|| panic!("not within {seconds} s: {}", what()))
 }
 
-/// The result of `condition` within these seconds, if there is one.
+/// Polls `condition` until it returns a value. Returns `None` after `seconds`.
 fn look_for<T>(
     seconds: u64,
     every: Duration,
@@ -151,7 +151,7 @@ impl Agent {
         Agent { child: command.spawn().expect("the agent starts"), state, log }
     }
 
-    /// Its process id.
+    /// The agent's process ID.
     pub(crate) fn pid(&self) -> i32 {
         i32::try_from(self.child.id()).expect("a process id")
     }
@@ -182,18 +182,18 @@ impl Agent {
         (self.exit_code(seconds), since.elapsed())
     }
 
-    /// Kills it.
+    /// Kills the agent.
     pub(crate) fn kill(&mut self) {
         self.stop(Signal::SIGKILL, LONG);
     }
 
-    /// Whether its process has ended. Does not collect the exit status.
+    /// Whether the agent's process has ended. Does not collect the exit status.
     pub(crate) fn is_gone(&self) -> bool {
         let state = std::fs::read_to_string(format!("/proc/{}/stat", self.pid()));
         state.unwrap_or_default().rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'))
     }
 
-    /// Checks that its start was rejected with this exit code and exactly this message.
+    /// Checks that the agent's start was rejected with this exit code and exactly this message.
     pub(crate) fn refused(&mut self, code: i32, sentence: &str) -> Duration {
         let since = Instant::now();
         let got = self.exit_code(LONG);
@@ -241,12 +241,12 @@ impl Agent {
         wait_with(seconds, what, || self.try_status().filter(&good))
     }
 
-    /// Waits until it has this role.
+    /// Waits until the agent has this role.
     pub(crate) fn role(&self, seconds: u64, role: &str) -> Value {
         self.until(seconds, |status| status["role"] == role)
     }
 
-    /// Waits until it is blocked for a reason that matches.
+    /// Waits until the agent is blocked, with a reason that matches `reason`.
     pub(crate) fn blocked(&self, seconds: u64, reason: &str) {
         self.until(seconds, |status| {
             let said = status["reason"].as_str().unwrap_or_default();

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 /// The program under test: `QUORATE_AGENT`, or the one that cargo built with the tests. `cargo
-/// xtask test` sets an optimised one, which makes the tests much faster.
+/// xtask test` sets the variable to an optimised build, which makes the tests much faster.
 pub(crate) const PROGRAM: Program = Program;
 
-/// Converts to a path.
+/// A marker that converts to the path of the program under test.
 #[derive(Clone, Copy)]
 pub(crate) struct Program;
 

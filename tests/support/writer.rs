@@ -49,7 +49,7 @@ impl Writer {
         Writer { end, good, thread }
     }
 
-    /// Waits until this number of further writes was acknowledged.
+    /// Waits until `more` additional writes have been acknowledged.
     pub(crate) fn goes_on(&self, more: usize) {
         let wanted = self.good.load(Ordering::Relaxed) + more;
         let what = || format!("{more} more writes");

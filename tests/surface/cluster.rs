@@ -33,7 +33,7 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(self.0.id()).expect("a process id"));
-        // It may have ended already.
+        // Ignore errors: the agent may have exited already.
         let _sent = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
         self.0.wait().expect("a child of ours");
     }
@@ -131,7 +131,8 @@ fn collected_file_fails_until_its_directory_exists() {
     });
 }
 
-/// The example as mgmt has it: no resource creates the directory of the collected files.
+/// Runs mgmt's uncorrected example, in which no resource creates the directory of the collected
+/// files.
 fn shipped(letter: &str) {
     let graph = |more: &str| {
         format!(

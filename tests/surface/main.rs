@@ -105,8 +105,8 @@ const ROWS: [(&str, Shown); 49] = [
     ("timer2", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
 ];
 
-/// Shell tests of mgmt about YAML and about the end of an agent. Those of its language, its Go
-/// library and its network card do not apply.
+/// Shell tests of mgmt about YAML and about stopping an agent. The tests of mgmt's language, Go
+/// library and network interfaces do not apply to quorate.
 const SHELL_ROWS: [(&str, Shown); 29] = [
     ("t1", ("tests/cli.rs", "fn help_lists_commands_examples_and_exit_codes")),
     ("t2", (FILES, "fn graph_creates_and_removes_files")),

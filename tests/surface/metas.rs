@@ -81,7 +81,7 @@ fn burst_heals_at_once_and_the_rest_one_by_one() {
     wait_for(10, "it is made", || site.read("f").filter(|text| text == "x"));
     let first = healed_after(&site, "f", 5);
     assert!(first < Duration::from_secs(1), "{first:?}");
-    // One token comes each second, and each change needs at least one.
+    // The rate limiter grants one token per second, and each change needs at least one.
     let rest: Duration = (0..8).map(|_| healed_after(&site, "f", 10)).sum();
     assert!(rest >= Duration::from_secs(2), "{rest:?} for eight after a burst of five");
 }
@@ -110,7 +110,7 @@ fn polled_file_heals_at_next_poll() {
     assert!(fast < Duration::from_secs(2) + slow / 8, "{fast:?} for a poll of 1 s");
 }
 
-/// A command that succeeds once a file exists and retries three times.
+/// A command with three retries. It succeeds only if `DIR/good` exists.
 const TRYING: &str = "graph: g\nresources:\n  exec:\n  - name: e\n    shell: /bin/sh\n    cmd: \
 echo \
                       try >> DIR/tries; test -e DIR/good\n    meta: {retry: 3, delay: 400}\n";

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// Stands for ten seconds, in milliseconds.
+/// The milliseconds that these tests sleep where mgmt's examples sleep ten seconds.
 const TEN: u32 = 500;
 
 /// Seconds that a graph may take beyond its critical path on a busy machine. `cargo xtask bench
@@ -191,7 +191,7 @@ fn command_waits_for_all_three_predecessors() {
     done.took("graph9", 2 * TEN);
 }
 
-/// Three commands, then one, then three, and a separate one.
+/// Three commands fan in to one, which fans out to three more. Another command is independent.
 const FANS: Steps<'_> = Steps {
     steps: &[
         ("a", TEN),

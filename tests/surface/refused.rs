@@ -116,7 +116,7 @@ const ROWS: [Row; 19] = [
     },
 ];
 
-/// The examples of this table.
+/// The names of the mgmt examples in `ROWS`.
 pub(crate) fn files() -> impl Iterator<Item = &'static str> {
     ROWS.iter().map(|row| row.file)
 }

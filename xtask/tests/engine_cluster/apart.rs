@@ -20,7 +20,7 @@ fn engine_repeated_cuts_leave_nothing_behind() {
     }
     let demo = Named::new("again");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
-    // Builds the image with the network tools. The fault is removed again.
+    // Inject and heal a fault first, so that the image with the network tools gets built.
     demo.expect(0, &["loss", "h3", "--pct", "50"]);
     demo.expect(0, &["heal"]);
     let before = (routes(&demo), rules(&demo));

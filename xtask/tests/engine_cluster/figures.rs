@@ -93,8 +93,8 @@ fn engine_image_is_small_and_reproducible() {
     if !engine_there("figures of the image") {
         return;
     }
-    // This builds the agent and finds the other programs, so that the measurements do not include
-    // it.
+    // Start a cluster first, so that the measurements exclude building the agent and finding the
+    // other programs.
     let demo = Named::new("image");
     demo.expect(0, &["up", "--no-wait", "--nodes", "1"]);
     let (_, seen) =

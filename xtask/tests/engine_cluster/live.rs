@@ -70,7 +70,7 @@ fn command(book: &Path, words: &[&str]) -> Command {
     command
 }
 
-/// A server of a book, and its messages to the author.
+/// A running `book serve` process and its output.
 struct Served {
     process: Child,
     address: String,

@@ -54,7 +54,7 @@ impl Local {
         }
     }
 
-    /// Number of processes with the mark of a node of this folder.
+    /// Number of processes whose `QUORATE_LAB_NODE` variable points into this cluster's folder.
     fn processes(&self) -> usize {
         let mark = format!("QUORATE_LAB_NODE={}", self.folder.path().display());
         let all = std::fs::read_dir("/proc").unwrap().flatten();

@@ -1,7 +1,8 @@
 //! `cargo xtask cluster` with a real container engine.
 //!
-//! The tests ask the engine itself for leftovers, not the tool under test. Without an engine, they
-//! are skipped with a message. They fail instead if `CI` or `QUORATE_REQUIRE_ENGINE=1` is set.
+//! To find leftovers, the tests query the container engine directly instead of trusting the
+//! toolkit. Without an engine, the tests are skipped with a message. They fail instead if `CI` or
+//! `QUORATE_REQUIRE_ENGINE=1` is set.
 
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
@@ -186,7 +187,7 @@ fn engine_cluster_is_created_repaired_and_removed() {
     assert!(demo.expect(4, &["status"]).contains("there is no cluster t-up-"));
 }
 
-/// A shell has the size of this terminal, receives the input and passes on its exit code. Without a
+/// Checks that `cluster shell` passes on the terminal size, the input and the exit code. Without a
 /// terminal, the command fails.
 fn shells(demo: &Named) {
     let shell = format!(
@@ -309,8 +310,8 @@ fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
             // `up` had already finished.
             demo.expect(0, &["down"]);
         } else {
-            // At its start, the program does not handle signals yet, but has created nothing
-            // either.
+            // A very early signal kills the program before it has a handler. That is harmless,
+            // because nothing has been created yet.
             let early = status.signal() == Some(Signal::SIGINT as i32);
             assert!(early || status.code() == Some(130), "after {delay:?}: {status}");
         }
@@ -340,7 +341,7 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
         std::thread::sleep(delay);
         up.kill().unwrap();
         let done = up.wait().unwrap().success();
-        // The engine still completes the last request.
+        // Give the container engine time to complete the killed command's last request.
         std::thread::sleep(Duration::from_millis(500));
         demo.expect(0, &[if done { "down" } else { "gc" }]);
         assert_eq!(demo.left(), std::slice::from_ref(&other), "after {delay:?}");
@@ -497,7 +498,7 @@ fn closed_output_does_not_stop_commands() {
     }
 }
 
-/// Moments spread over a run. They differ each time, so that many runs cover many moments.
+/// Returns `count` random delays. They differ each time, so that many runs cover many moments.
 fn delays(count: u64, most: u64) -> Vec<Duration> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let mut seed = now.subsec_nanos().into();

@@ -1,5 +1,5 @@
-//! Nodes lose their power, and the engine restarts. The other nodes continue, and each node returns
-//! with its identity.
+//! Nodes lose their power, and the container engine restarts. The other nodes continue, and each
+//! node returns with its identity.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Objects that cannot be removed. The tests use a fake engine, because a real one is rarely in
-//! that state.
+//! Networks that the container engine cannot remove. The tests use a fake engine, because a real
+//! engine rarely fails this way.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -1,5 +1,5 @@
-//! Checks the requests to the engine. A command with nothing to do must change nothing. All
-//! requests must work with the oldest supported engine.
+//! Checks the toolkit's requests to the container engine. A command with nothing to do must change
+//! nothing. All requests must work with the oldest supported engine.
 //!
 //! Every command of these tests uses this proxy, which rejects requests to a registry.
 
@@ -60,8 +60,8 @@ const KNOWN: [&str; 55] = [
     "NetworkMode",
     "NetworkingConfig",
     "Options",
-    // No API version has this field. The client library sends it although only the library uses it,
-    // and engines ignore it.
+    // No API version has this field. The client library sends this internal setting anyway, and
+    // engines ignore it.
     "OutputCapacity",
     "PidsLimit",
     "PortBindings",

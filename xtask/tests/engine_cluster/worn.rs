@@ -1,5 +1,5 @@
-//! Packet loss, delay and rate limits are measured when they are set. They end when the network is
-//! healed or their duration expires.
+//! Packet loss, delay and rate limits have a measurable effect. These faults end when the network
+//! is healed or their duration expires.
 
 use std::time::{Duration, Instant};
 
@@ -122,7 +122,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("{restored} ms, {:?} after the kill and with the measurement", start.elapsed());
     assert!(restored < 2.0, "{restored}");
 
-    // The container ends with its node, and starts again with it.
+    // The container that delays packets stops and starts together with its node.
     demo.expect(0, &["kill", "h1"]);
     assert_eq!(holder(&demo), None);
     demo.expect(0, &["start", "h1"]);
