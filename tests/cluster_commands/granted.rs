@@ -359,7 +359,7 @@ fn policy_applies_at_once_and_invalid_one_is_rejected() {
     let got = good(host.ask(&["exports", "get", "file[b]"])).out;
     assert!(got.contains("file[b] from h1: live\n") && got.contains("content: \"b\"\n"), "{got}");
     let file = host.path("site.yaml").display().to_string();
-    assert_eq!(good(host.ask(&["exports", "diff", &file])).out, "2 exports as in the file\n");
+    assert_eq!(good(host.ask(&["exports", "diff", &file])).out, "no differences in 2 exports\n");
     let purged = host.ask(&["exports", "purge", "--from", "h1"]);
     assert_eq!(purged.code, 3, "{}", purged.all());
     assert!(

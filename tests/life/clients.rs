@@ -19,8 +19,8 @@ fn host_without_etcd_is_a_client_and_says_what_to_install() {
         command.env("PATH", "/nowhere").env_remove("QUORATE_ETCD");
         command
     };
-    let advice = "install etcd 3.4 or later (from Debian 12 and Ubuntu 24.04 on: apt install \
-                  etcd-server) or set its path in QUORATE_ETCD";
+    let advice = "install etcd 3.4 or later (on Debian 12+ or Ubuntu 24.04+: apt install \
+        etcd-server) or set its path in QUORATE_ETCD";
     let sentence = format!("no etcd program was found on PATH; {advice}");
     host.refused_as(without(&host.words(&[])), 3, &sentence);
     assert!(!host.state().exists(), "a refused start made a folder");
@@ -45,8 +45,8 @@ fn named_etcd_must_exist_answer_and_support_learners() {
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
         file
     };
-    let advice = "install etcd 3.4 or later (from Debian 12 and Ubuntu 24.04 on: apt install \
-                  etcd-server) or set its path in QUORATE_ETCD";
+    let advice = "install etcd 3.4 or later (on Debian 12+ or Ubuntu 24.04+: apt install \
+        etcd-server) or set its path in QUORATE_ETCD";
     for (program, why) in [
         (
             program("old-etcd", "echo 'etcd Version: 3.3.27'"),

@@ -168,7 +168,7 @@ fn only_member_keeps_its_damaged_data() {
     let agent = host.start(&[]);
     let reason = format!(
         "etcd ended (*): * 5 times; the data is unchanged; see {}, fix the problem and restart the \
-         agent; it also retries from time to time",
+         agent, or wait for its next automatic retry",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
     agent.blocked(LONG, &reason);

@@ -175,7 +175,7 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     taken(&founder);
     taken(&joiner);
     let log = second.log();
-    let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, as when it was \
+    let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, set when it was \
         created; this member ignores its own values, 80 and 800";
     assert!(log.contains(said), "{log}");
     // The cluster's timings still apply after a restart with other flags while the first host is

@@ -196,7 +196,7 @@ fn state_without_valid_identity_is_rejected() {
     }
     fs::remove_file(&file).unwrap();
     let sentence = format!(
-        "{} contains etcd data, but no identity.json of quorate; give this agent its own --prefix",
+        "{} contains etcd data, but no quorate identity.json; give this agent its own --prefix",
         folder.display()
     );
     host.refused(&host.words(&[]), 3, &sentence);
@@ -231,8 +231,8 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "the etcd data of this member in {} are those of another member, and no other \
-             member answers; start the other members first",
+            "the etcd data of this member in {} were replaced by foreign data, and no other member \
+             answers; start the other members first",
             folder.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);
@@ -258,8 +258,8 @@ fn cluster_state_is_rejected_without_cluster_options() {
     let sentence = format!(
         "state directory * belongs to a cluster, but this agent was started without cluster \
          options; start it with the options of its last start (--client-urls {} --server-urls {} \
-         --ideal-cluster-size 3 --dead-after 3), or run `quorate state reset` first if this host \
-         is to run on its own",
+         --ideal-cluster-size 3 --dead-after 3), or run `quorate state reset` first to run this \
+         host standalone",
         host.client_url(),
         host.peer_url()
     );

@@ -24,7 +24,7 @@ fn engine_example_starts_with_its_files() {
     demo.expect(0, &["exec", "h1", "--", "echo mine >/root/site.yaml"]);
     let text = demo.expect(0, &["up", "--example", "standalone"]);
     let kept =
-        "kept      all other data of the nodes; to start without it: cargo xtask cluster --name ";
+        "kept      the nodes' other data; to start fresh, first run: cargo xtask cluster --name ";
     assert!(text.starts_with("unchanged") && text.contains(kept), "{text}");
     demo.expect(0, &["exec", "h1", "--", "cd; quorate check site.yaml"]);
     links(&demo);

@@ -31,7 +31,7 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
     // A finished schedule is not repeated, and the report is written from its stored result.
     let page = folder.path().join("page.md");
     let text = chaos(&["--resume", "--report", page.to_str().unwrap()]);
-    assert!(text.starts_with("played before: 1 of 1, "), "{text}");
+    assert!(text.starts_with("already run: 1 of 1, "), "{text}");
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 1);
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.contains("**1 of 1 schedules passed all checks.**"), "{page}");

@@ -122,7 +122,7 @@ fn stuck_network_does_not_keep_others() {
         assert!(
             said.ends_with(&format!(
                 "error: not everything could be removed: quorate-{}: /networks/used has active \
-                 endpoints (theirs; remove it, or disconnect it from the network)\n",
+                 endpoints (theirs; remove or disconnect these containers)\n",
                 cluster("used")
             )),
             "{said}"

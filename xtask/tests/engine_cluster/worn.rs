@@ -31,7 +31,7 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     // Only packets to h3 are dropped. Here, those packets are the ping replies.
     assert!((250..=350).contains(&lost), "{text}");
     let text = demo.expect(0, &["rate", "h2", "--kbit", "2048"]);
-    assert!(text.contains("sends 2048 kbit/s at most") && text.contains("it sent "), "{text}");
+    assert!(text.contains("sends 2048 kbit/s at most") && text.contains("node sent "), "{text}");
     assert!(demo.run(&["status"]).stdout.windows(10).any(|part| part == b"loses 30 %"));
 
     demo.expect(0, &["restart", "h3"]);
