@@ -148,7 +148,8 @@ impl HostState {
                     _ => format!(": {}", names.join(", ")),
                 };
                 let what = counted(*count, "resource");
-                format!("{what} failed{named}; run `quorate status` there")
+                let more = if *count > names.len() { " or blocked" } else { "" };
+                format!("{what} failed{more}{named}; run `quorate status` there")
             }
             HostState::Rejected { why, keeps } => {
                 let keeps = match keeps {

@@ -31,8 +31,13 @@ pub(super) async fn passes(
 ) -> bool {
     let (id, idle, start) = (deploy.id, Activity::Idle(deploy), Instant::now());
     loop {
-        let has_run =
-            timeout(limit.min(INTERVAL), activity.wait_for(|now| *now == idle)).await.is_ok();
+        let runs_end = async {
+            if activity.wait_for(|now| *now == idle).await.is_err() {
+                // The agent is stopping, so the trial has no result.
+                std::future::pending().await
+            }
+        };
+        let has_run = timeout(limit.min(INTERVAL), runs_end).await.is_ok();
         let has_answered = timeout(limit, answer(store.clone(), id)).await.is_ok();
         if has_run || !has_answered || start.elapsed() >= RUNS_LIMIT {
             return has_answered;

@@ -60,6 +60,11 @@ Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 invalid
 deployed, but a host failed, rejected the deploy, went offline, or was not ready in time; 130 \
 interrupted.";
 
+/// The exit codes of the subcommands that only read from the store.
+const READ_EXIT_CODES: &str = "\
+Exit codes: 0 the command succeeded, even if hosts have failures; 1 the command failed; 2 invalid \
+command line; 130 interrupted.";
+
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
 #[command(
@@ -137,7 +142,7 @@ enum Verb {
     /// Show what deploying a directory would change on each host
     #[command(after_help = format!(
         "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --on h1 site/\n\n\
-         {EXIT_CODES}"
+         {READ_EXIT_CODES}"
     ))]
     Plan {
         /// The directory to compare with the newest deploy
@@ -152,7 +157,9 @@ enum Verb {
         connection: Connection,
     },
     /// Show which deploy each host runs
-    #[command(after_help = format!("Examples:\n  quorate deploy status --json\n\n{EXIT_CODES}"))]
+    #[command(after_help = format!(
+        "Examples:\n  quorate deploy status --json\n\n{READ_EXIT_CODES}"
+    ))]
     Status {
         /// Print one JSON document
         #[arg(long)]
@@ -161,7 +168,7 @@ enum Verb {
         connection: Connection,
     },
     /// List the stored deploys
-    #[command(after_help = format!("Examples:\n  quorate deploy list\n\n{EXIT_CODES}"))]
+    #[command(after_help = format!("Examples:\n  quorate deploy list\n\n{READ_EXIT_CODES}"))]
     List {
         /// Print one JSON document
         #[arg(long)]
@@ -170,7 +177,7 @@ enum Verb {
         connection: Connection,
     },
     /// Write the files of a deploy to a new directory
-    #[command(after_help = format!("Examples:\n  quorate deploy get 1 old/\n\n{EXIT_CODES}"))]
+    #[command(after_help = format!("Examples:\n  quorate deploy get 1 old/\n\n{READ_EXIT_CODES}"))]
     Get {
         /// The number of the deploy
         #[arg(value_name = "NUMBER")]

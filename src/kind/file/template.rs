@@ -16,7 +16,9 @@ pub(crate) fn fill(
 ) -> Result<String, String> {
     if text.len() > TEXT_BYTES_MAX {
         let most = TEXT_BYTES_MAX >> 10;
-        return Err(format!("it has more than {most} KiB; put the rest into `fragments`"));
+        return Err(format!(
+            "it has more than {most} KiB; shorten it, or use `source` for a file without expressions"
+        ));
     }
     let text = std::str::from_utf8(text)
         .map_err(|_| "it is not UTF-8 text; save it as UTF-8, or use `source`".to_owned())?;
