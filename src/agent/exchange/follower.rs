@@ -77,8 +77,9 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// The known version of the store when the request was sent. Prefixes are read in parallel, so
-    /// only an answer that is older than this version suggests that the store was replaced.
+    /// The known version of the store when the request was sent. If the answer is older than this
+    /// version, the store may have been replaced. Do not compare with the latest known version,
+    /// because parallel reads can finish in any order.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }

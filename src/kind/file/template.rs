@@ -17,7 +17,7 @@ pub(crate) fn fill(
     if text.len() > TEXT_BYTES_MAX {
         let most = TEXT_BYTES_MAX >> 10;
         return Err(format!(
-            "it has more than {most} KiB; shorten it, or use `source` for a file without expressions"
+            "it has more than {most} KiB; shorten it, or use `source` for plain text"
         ));
     }
     let text = std::str::from_utf8(text)

@@ -18,7 +18,7 @@ pub(super) fn texts() -> Value {
 }
 
 pub(super) fn hosts() -> Value {
-    json!({"description": "patterns for host names, or labels of hosts",
+    json!({"description": "selects hosts by name pattern or by label",
         "anyOf": [{"$ref": "#/$defs/texts"}, object(&["labels"], |_| {
             reference("labels", "labels that an operator gave the hosts; all must match")
         }, &["labels"])]})

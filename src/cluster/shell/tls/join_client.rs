@@ -36,7 +36,8 @@ pub(super) enum Failed {
     Refused(TlsError),
 }
 
-/// Sends a request. `trusted` describes the CAs in `config`, for errors.
+/// Sends a request. `with` holds the TLS configuration and a description of its CAs. Error messages
+/// use the description.
 pub(super) async fn post<T: DeserializeOwned>(
     at: &Url,
     path: &str,
