@@ -74,8 +74,9 @@ pub(crate) struct Args {
     /// How many schedules run at the same time, each with its own cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     jobs: u8,
-    /// Run the clusters with TLS and join tokens
+    /// Run the clusters with TLS and join tokens; the faults `deploy` and `rollback` need this
     #[arg(long)]
+    #[arg(required_if_eq_any([("kinds", "deploy"), ("kinds", "rollback")]))]
     tls: bool,
     /// Number of nodes in each cluster
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(4..=7))]

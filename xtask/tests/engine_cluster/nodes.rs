@@ -97,4 +97,5 @@ fn engine_a_cluster_shrinks_to_one_node_that_can_not_be_removed() {
     assert_eq!(hosts(&demo, "voter"), ["h3"]);
     let text = demo.expect(5, &["node", "rm", "h3", "--force"]);
     assert!(text.contains("h3 is the only node. Remove the cluster:"), "{text}");
+    assert!(text.contains("cargo xtask cluster --name "), "{text}");
 }

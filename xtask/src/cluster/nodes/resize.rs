@@ -231,8 +231,8 @@ pub(crate) async fn remove(
             continue;
         };
         if nodes.len() == 1 {
-            let text =
-                format!("{host} is the only node. Remove the cluster: cargo xtask cluster down");
+            let down = format!("cargo xtask cluster{} down", names::flag(cluster));
+            let text = format!("{host} is the only node. Remove the cluster: {down}");
             return Err(Exit::error(Exit::CONFLICT, text));
         }
         let wanted = wanted(cluster, &ours);

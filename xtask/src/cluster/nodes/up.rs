@@ -409,7 +409,10 @@ impl<'a> Run<'a> {
     async fn not_ready(&self, view: &View, missing: &str, after: Duration) -> anyhow::Error {
         let mut text = format!("not ready after {} s: {missing}.", after.as_secs());
         let kept = match self.manner.keep_on_failure {
-            true => "All nodes were kept; remove them with cargo xtask cluster down.",
+            true => &format!(
+                "All nodes were kept; remove them with cargo xtask cluster{} down.",
+                names::flag(&self.wanted.cluster)
+            ),
             false => "Everything that was created is removed; use --keep-on-failure to keep it.",
         };
         let suspects = view.suspects();
