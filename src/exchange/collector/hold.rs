@@ -191,7 +191,11 @@ impl SuddenDrop {
             return None;
         }
         self.until.get_or_insert(now.saturating_add(hold));
-        Some(format!("a drop of at most {percent} % from {}", self.good))
+        Some(format!(
+            "at least {} % of the earlier {}",
+            100_usize.saturating_sub(percent),
+            self.good
+        ))
     }
 }
 

@@ -244,8 +244,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted =
-        "XC08 rule r: found 1 export, expected a drop of at most 50 % from 5; keeping the last 5";
+    let wanted = "XC08 rule r: found 1 export, expected at least 50 % of the earlier 5; \
+         keeping the last 5";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

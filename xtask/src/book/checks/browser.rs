@@ -231,7 +231,7 @@ fn moved(light: &[String], dark: &[String]) -> Option<String> {
     let at = at.or((light.len() != dark.len()).then(|| light.len().min(dark.len())))?;
     let one = |places: &[String]| places.get(at).cloned().unwrap_or_else(|| "nothing".to_owned());
     Some(format!(
-        "layout differs: the light theme has {}, the dark theme {}",
+        "layout differs (x y width height): light has {}, dark has {}",
         one(light),
         one(dark)
     ))
@@ -297,7 +297,7 @@ mod tests {
         let difference = moved(&one, &two).expect("a difference");
         assert_eq!(
             difference,
-            "layout differs: the light theme has <p> b 0 9 9 9, the dark theme <p> b 0 8 9 9"
+            "layout differs (x y width height): light has <p> b 0 9 9 9, dark has <p> b 0 8 9 9"
         );
         assert!(moved(&one, &one[..1]).is_some_and(|text| text.ends_with("nothing")));
     }
