@@ -121,7 +121,8 @@ fn assert_described(folder: &Path) {
     );
     let file = folder.join("web1.yaml").display().to_string();
     let diff = ask(folder, "web1", &["exports", "diff", &file]);
-    let wanted = "? file[db-password]  content encrypted for 2 hosts, not compared\n1 export as in";
+    let wanted = "? file[db-password]  content encrypted for 2 hosts, not compared\n\
+                  no differences in 1 export";
     assert!(diff.starts_with(wanted), "{diff}");
     let explained = ask(folder, "lb1", &["collect", "explain", "file[db-password]"]);
     assert!(explained.contains("content, encrypted for 2 hosts"), "{explained}");
