@@ -99,26 +99,34 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         let computing = computing.join().map_err(broken)??;
         let containers = containers.join().map_err(broken)??;
         let alone = run_lane(&alone, &means, true, ci)?;
-        anyhow::Ok([computing, processes?, containers, alone].concat())
+        let mut rows = Vec::new();
+        for run in [computing, processes?, containers, alone].into_iter().flatten() {
+            match run {
+                Ok(run) => rows.extend(run.finish()?),
+                Err(skipped) => rows.push(skipped),
+            }
+        }
+        anyhow::Ok(rows)
     })?;
     print!("\n{}", outcome::table(&rows));
     Ok(if outcome::total(&rows).failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs kinds of tests one after another. With `live`, their output is printed immediately.
-/// Otherwise, the output of each kind is printed when it has ended.
-fn run_lane(
-    kinds: &[&Kind],
+/// Otherwise, the output of each kind is printed when it has ended. A kind that cannot run gives an
+/// inner error with its row for the table.
+fn run_lane<'a>(
+    kinds: &[&'a Kind],
     means: &TestEnvironment,
     live: bool,
     ci: bool,
-) -> anyhow::Result<Vec<Row>> {
-    let mut rows = Vec::new();
+) -> anyhow::Result<Vec<Result<FirstRun<'a>, Row>>> {
+    let mut runs = Vec::new();
     for kind in kinds {
         let mut output = if live { Output::Live } else { Output::Kept(String::new()) };
         output.line(&format!("\n-- {}", kind.name));
         if kind.engine && !image::engine_listens() {
-            rows.push(without_engine(kind, ci));
+            runs.push(Err(without_engine(kind, ci)));
             continue;
         }
         let mut means = means.clone();
@@ -126,17 +134,17 @@ fn run_lane(
             match etcd_of_release(suite)? {
                 Ok(etcd) => means.etcd = Some(etcd),
                 Err(why) => {
-                    rows.push(without_etcd(kind, &why));
+                    runs.push(Err(without_etcd(kind, &why)));
                     continue;
                 }
             }
         }
-        rows.extend(run_kind(kind, &means, &mut output)?);
+        runs.push(Ok(FirstRun::of(kind, means, &mut output)?));
         if let Output::Kept(text) = output {
             println!("{text}");
         }
     }
-    Ok(rows)
+    Ok(runs)
 }
 
 /// Where the output of tests goes.
@@ -248,32 +256,49 @@ fn etcd() -> anyhow::Result<Option<PathBuf>> {
         .ok())
 }
 
-/// Runs one kind of tests and forwards their output. Returns one row, and a second one if property
-/// tests are counted separately.
-fn run_kind(kind: &Kind, means: &TestEnvironment, output: &mut Output) -> anyhow::Result<Vec<Row>> {
-    let started = Instant::now();
-    let names = if kind.properties { properties()? } else { BTreeSet::new() };
-    let mut tally = Tally { names, ..Tally::default() };
-    let mut status = watch(kind, &kind.runner, (means, output), &mut tally)?;
-    let again = tally.tests_to_repeat();
-    if let Some(runner) = kind.runner.repeat(&again).filter(|_| !again.is_empty()) {
-        output.line(&format!("\n-- {}, a second try: {}", kind.name, again.join(", ")));
-        let mut second = Tally::default();
-        let ended = watch(kind, &runner, (means, output), &mut second)?;
-        if ended.success() && tally.apply_second_attempt(&second) {
-            status = ended;
-        }
+/// The first run of one kind of tests.
+struct FirstRun<'a> {
+    kind: &'a Kind,
+    means: TestEnvironment,
+    tally: Tally,
+    status: ExitStatus,
+    took: std::time::Duration,
+}
+
+impl<'a> FirstRun<'a> {
+    /// Runs the tests and forwards their output.
+    fn of(kind: &'a Kind, means: TestEnvironment, output: &mut Output) -> anyhow::Result<Self> {
+        let started = Instant::now();
+        let names = if kind.properties { properties()? } else { BTreeSet::new() };
+        let mut tally = Tally { names, ..Tally::default() };
+        let status = watch(kind, &kind.runner, (&means, output), &mut tally)?;
+        Ok(FirstRun { kind, means, tally, status, took: started.elapsed() })
     }
-    let mut rows = tally.rows(kind, status.success());
-    if let Some(row) = rows.first_mut() {
-        row.took = started.elapsed();
-        if !status.success() {
-            row.note = status.to_string();
-        } else if !again.is_empty() {
-            row.note = format!("passed at a second try: {}", again.join(", "));
+
+    /// Repeats the failed tests, if there are only a few. No other tests may be running. Returns
+    /// one row, and a second one if property tests are counted separately.
+    fn finish(self) -> anyhow::Result<Vec<Row>> {
+        let FirstRun { kind, means, mut tally, mut status, took } = self;
+        let (started, again) = (Instant::now(), tally.tests_to_repeat());
+        if let Some(runner) = kind.runner.repeat(&again).filter(|_| !again.is_empty()) {
+            println!("\n-- {}, a second try: {}", kind.name, again.join(", "));
+            let mut second = Tally::default();
+            let ended = watch(kind, &runner, (&means, &mut Output::Live), &mut second)?;
+            if ended.success() && tally.apply_second_attempt(&second) {
+                status = ended;
+            }
         }
+        let mut rows = tally.rows(kind, status.success());
+        if let Some(row) = rows.first_mut() {
+            row.took = took + started.elapsed();
+            if !status.success() {
+                row.note = status.to_string();
+            } else if !again.is_empty() {
+                row.note = format!("passed at a second try: {}", again.join(", "));
+            }
+        }
+        Ok(rows)
     }
-    Ok(rows)
 }
 
 /// Runs the tests, and forwards and counts their output. Returns the first exit status that reports
