@@ -172,7 +172,7 @@ impl Deploys {
             .map(|(id, _)| id)
     }
 
-    /// Decides which deploy a host runs next. `accepted` means that an operator has told the host
+    /// Decides which deploy a host runs next. `accepted` means that an operator has asked the host
     /// to follow the store even if the running deploy is missing there.
     pub fn next_for(
         &self,
