@@ -84,12 +84,13 @@ const TRIALS: [(&str, &str, &str); 5] = [
     (
         "loss",
         "/usr/sbin/nft 'table inet t { chain c { numgen random mod 100 < 1 drop; }; }'",
-        "by a rule that drops at random",
+        "by a rule that drops random packets",
     ),
     ("partition", "ip link set lo up && ip route add 192.0.2.1/32 dev lo", "by routes"),
 ];
 
-/// Whether a test container with an init program ran. `None` if the test was not possible.
+/// The result of running a test container with an init program. `None` if the test was not
+/// possible.
 type Trial = Option<Result<(), String>>;
 
 /// Whether containers have an init program. Podman does not report this, so the result of a test
@@ -104,14 +105,14 @@ fn init(named: &str, trial: &Trial) -> Finding {
             );
             (false, true, text)
         }
-        ("", None) => (false, false, "not tested; the engine does not report it".to_owned()),
+        ("", None) => (false, false, "not tested; the engine names no init program".to_owned()),
         (name, _) => (true, true, name.to_owned()),
     };
     Finding { what: "init", fine, needed, text }
 }
 
-/// Tests which network faults the kernel of the engine's machine supports. Also returns the result
-/// of the container that tested them.
+/// Starts a container to test which network faults its kernel supports. Also returns whether that
+/// container ran.
 async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
     let all = |text: &str| -> Vec<Finding> {
         let one = |(what, _, _): &(&'static str, _, _)| Finding {

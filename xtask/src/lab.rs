@@ -82,8 +82,8 @@ impl Lab {
     /// cluster of the same name.
     ///
     /// # Errors
-    /// The same errors as `cluster up`. All new objects are then removed. If a cluster of this name
-    /// is in use, the function fails with a conflict.
+    /// The same errors as `cluster up`. After an error, everything that this call created is
+    /// removed. If a cluster of this name is in use, the function fails with a conflict.
     pub(crate) fn up(spec: LabSpec) -> anyhow::Result<Lab> {
         watch_signals();
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
@@ -102,8 +102,8 @@ impl Lab {
         }
     }
 
-    /// Prepares a lab without creating its cluster. The caller creates the cluster later under this
-    /// name. Builds the image first. The cluster is removed like any other lab.
+    /// Builds the image and returns a lab whose cluster does not exist yet. The caller creates the
+    /// cluster later under this name. Dropping the lab removes that cluster, as usual.
     ///
     /// # Errors
     /// No engine answers, or the image cannot be built.
@@ -337,14 +337,14 @@ fn runtime() -> anyhow::Result<&'static Runtime> {
     let made = RUNTIME.get_or_init(|| {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
     });
-    made.as_ref().map_err(|e| anyhow::anyhow!("no runtime for the lab: {e}"))
+    made.as_ref().map_err(|e| anyhow::anyhow!("cannot start the async runtime: {e}"))
 }
 
 /// Names of the labs that exist or are being created.
 static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Records a lab. If a signal is ending this process, the function blocks for ever, because a new
-/// lab would be left behind.
+/// Registers a lab for the clean-up after a signal. If a signal is already ending this process, the
+/// function blocks for ever, because the clean-up would miss the new lab.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
     // Check `ENDING` while holding the lock. The clean-up sets `ENDING` before it reads the names,
@@ -368,12 +368,12 @@ const UNDO: Duration = Duration::from_secs(15);
 /// thread that started the command can wait for it.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A guard that registers a child command while the command changes a lab. After a signal, the
-/// command is interrupted first. Its lab is removed when the command has undone its changes.
+/// A guard that registers a child process while that process changes a lab. After a signal, the
+/// clean-up first interrupts the child and lets it undo its changes. Then it removes the lab.
 pub(crate) struct Acting(u32);
 
 impl Acting {
-    /// Marks the command with this process id. The command must have its own process group.
+    /// Registers the child with this process id. The child must have its own process group.
     pub(crate) fn new(pid: u32) -> Acting {
         ACTING.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
         Acting(pid)
@@ -390,8 +390,8 @@ impl Drop for Acting {
 /// labs have been removed.
 static MAKING: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether a signal is ending this process. Other threads must then not exit the process before the
-/// clean-up has finished.
+/// Whether a signal is ending this process. If so, other threads must wait for the clean-up instead
+/// of exiting the process.
 static ENDING: LazyLock<(watch::Sender<u8>, Stop)> = LazyLock::new(Stop::new);
 
 /// Blocks for ever if a signal is ending this process. The clean-up then ends the process.
@@ -414,7 +414,8 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // After the timeout, the labs are removed anyway, with everything that the command left.
+    // If the timeout expires, continue: removing the labs also removes any changes that the
+    // commands did not undo.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 

@@ -22,7 +22,8 @@ macro_rules! eprintln {
     ($($text:tt)*) => { crate::ui::say(&mut std::io::stderr(), format_args!($($text)*)) };
 }
 
-// This variable makes cargo rebuild the program for another checkout; see `.cargo/config.toml`.
+// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
+// `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 mod bench;
@@ -74,7 +75,7 @@ enum Verb {
     Chaos(chaos::Args),
     /// Run benchmarks
     Bench(bench::Args),
-    /// Supervise the process of a node without a container
+    /// Supervise the main process of a node that runs without a container
     #[command(hide = true)]
     RunNode {
         /// The node's folder

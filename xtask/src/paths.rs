@@ -59,8 +59,8 @@ pub(crate) fn root() -> &'static Path {
 }
 
 /// Returns a `cargo` command without the environment variables that a parent cargo sets for this
-/// package. The build script of the `ring` crate reads them, so they would make cargo rebuild
-/// `ring` and all packages that use it.
+/// package. The build script of the `ring` crate reads these variables. If they were passed on,
+/// cargo would rebuild `ring` and all packages that use it.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     for (name, _) in std::env::vars_os() {

@@ -64,7 +64,7 @@ fn tracked(root: &Path) -> anyhow::Result<Vec<String>> {
     git.arg("-c").arg(format!("safe.directory={}", root.display()));
     git.args(["ls-files", "--cached", "--others", "--exclude-standard"]);
     let output = git.current_dir(root).output();
-    let output = output.context("cannot list the repository's files: git does not start")?;
+    let output = output.context("cannot list the repository's files: cannot run git")?;
     if !output.status.success() {
         bail!(
             "cannot list the repository's files: {}",
@@ -157,10 +157,10 @@ fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
     let mut cargo = paths::cargo();
     cargo.args(["metadata", "--format-version", "1", "--locked", "--all-features"]);
     cargo.args(["--filter-platform", "x86_64-unknown-linux-gnu"]).current_dir(root);
-    let output = cargo.output().context("cannot ask cargo for the packages")?;
+    let output = cargo.output().context("cannot list the packages with cargo")?;
     if !output.status.success() {
         bail!(
-            "cannot ask cargo for the packages: {}",
+            "cannot list the packages with cargo: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         );
     }

@@ -7,7 +7,8 @@
 //! When the program ends for any reason, packets pass without delay. The program prints `ready`
 //! once it is active.
 
-// This variable makes cargo rebuild the program for another checkout; see `.cargo/config.toml`.
+// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
+// `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 mod delay_queue;

@@ -29,14 +29,15 @@ const NESTED: u16 = 0x8000;
 /// The lengths of the netlink header and of the netfilter header.
 const HEADER_BYTES: (usize, usize) = (16, 4);
 
-/// Encodes a message. The meaning of `number` depends on `kind`.
+/// Encodes a message. `number` fills the header's resource ID, whose meaning depends on `kind`.
 fn message(kind: u16, flags: u16, family: u8, number: u16, parts: &[Vec<u8>]) -> Vec<u8> {
     let body = parts.concat();
     let length = u32::try_from(HEADER_BYTES.0 + HEADER_BYTES.1 + body.len()).unwrap_or(u32::MAX);
     let mut bytes = length.to_ne_bytes().to_vec();
     bytes.extend(kind.to_ne_bytes());
     bytes.extend((REQUEST | flags).to_ne_bytes());
-    // Sequence and port can be 0, since each answer is read before the next request.
+    // The sequence number and port ID can be 0, because each answer is read before the next request
+    // is sent.
     bytes.extend([0; 8]);
     bytes.extend([family, 0]);
     bytes.extend(number.to_be_bytes());
@@ -86,7 +87,7 @@ pub(crate) fn bind() -> Vec<u8> {
 /// the packets pass. The rule uses the older `NFQUEUE` target, because more kernels support it than
 /// the `queue` expression of nftables.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
-    // The queue number, a count of 1 and NFQ_FLAG_BYPASS, padded to a multiple of eight bytes.
+    // The queue number, the number of queues (1) and NFQ_FLAG_BYPASS, padded to eight bytes.
     let about = [QUEUE, 1, 1, 0].map(u16::to_ne_bytes).concat();
     let target =
         [text_attribute(1, "NFQUEUE"), attribute(2, &3_u32.to_be_bytes()), attribute(3, &about)];

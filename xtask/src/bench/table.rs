@@ -28,8 +28,8 @@ pub(super) struct Row {
     pub(super) also: String,
 }
 
-/// The goal of a row: a maximum value on the reference machine, and a maximum ratio to the
-/// machine's limit.
+/// The goal of a row. It sets a maximum for the value on the reference machine, and optionally for
+/// the ratio between the value and the baseline.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Goal {
     name: &'static str,
@@ -94,8 +94,8 @@ impl Row {
         self.limit.filter(|limit| *limit > 0.0).map(|limit| self.ours / limit)
     }
 
-    /// Describes whether the row meets both parts of its goal: the value, and the ratio to the
-    /// machine's limit.
+    /// Describes whether the row meets both parts of its goal: the maximum value, and the maximum
+    /// ratio to the baseline.
     fn met(&self, goal: Goal) -> String {
         let yes = |met: bool| if met { "yes" } else { "no" };
         let number = yes(self.ours <= goal.most);

@@ -1,6 +1,6 @@
 //! Runs graphs whose steps only sleep, and measures by how much the run time exceeds the critical
-//! path. The graphs are chains, diamonds and fans like those of mgmt's timing examples, scaled
-//! down.
+//! path. The graphs are shaped like the chains, diamonds and fans in mgmt's timing examples, but
+//! their steps sleep for less time.
 
 use std::fs;
 use std::path::Path;

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::history::{Act, Op};
 use crate::processes::gateway::{Gateway, decode, encode, number, range};
 
-/// Time limit for a response. It is shorter than an election, so that the client tries other nodes
-/// meanwhile.
+/// Time limit for a response. It is shorter than a leader election, so that a client tries other
+/// nodes while an election is running.
 const ANSWER: Duration = Duration::from_secs(1);
 /// Time limit for the final reads.
 const LAST: Duration = Duration::from_secs(10);
@@ -132,7 +132,8 @@ impl Store {
         Ok((value, modified))
     }
 
-    /// Reads the writers' numbers and the counter from the first node that answers.
+    /// Reads the final data from the first node that answers: the ID and sequence number in each
+    /// writer's key, and the value of the counter.
     pub(super) fn kept(&self) -> anyhow::Result<(BTreeSet<(u8, u64)>, u64)> {
         let mut answer = Err(anyhow::anyhow!("there are no nodes"));
         for node in 0..self.nodes.len() {

@@ -20,8 +20,8 @@ pub(super) struct Attempt {
     pub(super) on: Option<u8>,
 }
 
-/// Creates the directory of a deploy. Its graph exports a note with this text and builds a marker
-/// file from two fragments.
+/// Creates the directory of a deploy. Its graph exports a small file that contains `text`. The
+/// graph also joins two files of the deploy into a marker file, which shows whether both arrived.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(
@@ -41,7 +41,7 @@ pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     Ok(folder)
 }
 
-/// The problems on a node, from the output of [`READ`].
+/// Finds incomplete or misdirected deploys on a node. `printed` is the output of [`READ`] there.
 pub(super) fn wrong(node: u8, printed: &str, attempts: &[Attempt]) -> Vec<String> {
     let lines = printed.lines().filter_map(|line| {
         let (name, text) = line.split_once("/tmp/deploys/")?.1.split_once(':')?;

@@ -30,7 +30,8 @@ collect:
     )
 }
 
-/// The text of the notes in a schedule, before or after its faults.
+/// The text that nodes export in the schedule with this seed. `when` says whether they export it
+/// before or after the faults.
 pub(super) fn text(when: &str, seed: u64) -> String {
     format!("note {when} seed {seed}.")
 }

@@ -5,7 +5,8 @@
 //! later request may return an older value or revision. No two members may report different leaders
 //! for one term.
 //!
-//! A history without answers or without an election fails, since it proves nothing.
+//! The check also fails if no answer or no election was recorded, because such a run proves
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +60,7 @@ impl Op {
     }
 }
 
-/// The problems of a history by kind. All fields are empty if there are none.
+/// The problems in the recorded requests, by kind. All fields are empty if there are no problems.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     /// Acknowledged writes that are missing in the store, as `writer/number`.
@@ -68,7 +69,7 @@ pub(super) struct Verdict {
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
-    /// Number of additional clusters that answered. 0 if all responses came from one cluster.
+    /// Number of different cluster IDs in the responses, minus one. Any value above 0 is a failure.
     pub(super) clusters: usize,
     /// Terms with more than one leader.
     pub(super) split: Vec<u64>,
@@ -85,7 +86,7 @@ impl Verdict {
         let twice = self.twice.iter().map(|to| format!("the counter was set to {to} twice"));
         let others =
             (self.clusters > 0).then(|| format!("{} clusters answered", self.clusters + 1));
-        let unseen = self.unseen.iter().map(|what| format!("no data about {what}"));
+        let unseen = self.unseen.iter().map(|what| format!("no {what} were recorded"));
         let stale = self.stale.iter().cloned();
         lost.chain(stale).chain(twice).chain(split).chain(others).chain(unseen).collect()
     }
@@ -94,8 +95,9 @@ impl Verdict {
 /// The elected leaders by term.
 pub(super) type Elections = BTreeMap<u64, BTreeSet<String>>;
 
-/// Checks a history. `kept` and `counter` are the final contents of the store: the writers' numbers
-/// and the counter. `elections` come from the logs of the members.
+/// Checks the recorded requests. `kept` and `counter` are the final contents of the store. `kept`
+/// holds the writer ID and sequence number of each key. `elections` come from the logs of the
+/// members.
 pub(super) fn judge(
     ops: &[Op],
     kept: &BTreeSet<(u8, u64)>,

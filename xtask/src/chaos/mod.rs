@@ -41,8 +41,8 @@ use crate::processes::gateway::Gateway;
 use crate::project::STATE;
 use crate::ui::counted;
 
-/// Time limit for the cluster to become healthy and collect all exports. It starts after the last
-/// fault is repaired, because the duration of the repair depends on the machine.
+/// Time limit for the cluster to become healthy and collect all exports. The time counts from the
+/// end of the last repair, because repairs take longer on slow machines.
 const CONVERGED: Duration = Duration::from_secs(15);
 /// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
@@ -52,8 +52,9 @@ const REPAIR: &str = "45s";
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
-/// Time limit for restarted nodes to create a join token, and for the container engine to freeze a
-/// node. On a busy machine, freezing can fail while the node starts many processes.
+/// How long to retry two operations that can fail briefly. A restarted node cannot create a join
+/// token at once. On a busy machine, the container engine may fail to freeze a node that is
+/// starting many processes.
 const TOKEN: Duration = Duration::from_secs(10);
 /// The exit code of a command whose fault has no effect on this machine.
 const NO_EFFECT: i32 = Exit::NO_EFFECT as i32;
@@ -119,7 +120,7 @@ fn seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
 struct Outcome {
     ops: Vec<Op>,
     verdict: Verdict,
-    /// Network faults that this machine does not support, with the reasons.
+    /// Network faults that this machine does not support, each with the reason.
     refused: Vec<(Kind, String)>,
     /// The versions of quorate, etcd and the kernel, and the number of processors.
     versions: BTreeMap<String, String>,
@@ -300,11 +301,11 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // A deploy needs a healthy cluster, so let `up` wait if it deploys (only with TLS).
+    // With TLS, `up` also deploys a directory. That needs a healthy cluster, so `up` must wait.
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
-    // Retry the repair, because it fails until some node is able to deploy.
+    // Retry `up`, because it fails until one of the nodes is able to deploy.
     let within = if args.tls { GIVEN_UP } else { TOKEN };
     let (exit, printed) = insist(cluster, &repair.collect::<Vec<_>>(), within).await?;
     if exit != 0 {
@@ -552,7 +553,8 @@ fn line(row: &Row) -> String {
     text
 }
 
-/// Saves the whole history of a failed schedule; returns a message with the path and the problems.
+/// Saves all recorded requests of a failed schedule to a file. Returns a message with the file's
+/// path and the problems.
 fn blame(folder: &Path, row: &Row, ops: &[Op]) -> anyhow::Result<String> {
     let path = folder.join(format!("seed-{}.json", row.seed));
     let ops: Vec<Value> = ops.iter().map(Op::json).collect();
@@ -561,7 +563,8 @@ fn blame(folder: &Path, row: &Row, ops: &[Op]) -> anyhow::Result<String> {
     Ok(format!("  {wrong}; schedule: {schedule}\n  full history: {}\n", path.display()))
 }
 
-/// Saves the status of the cluster and the logs of its nodes beside the history.
+/// Saves the status of the cluster and the logs of its nodes in `chaos/seed-N` below the target
+/// folder.
 fn keep(runtime: &tokio::runtime::Runtime, lab: &Lab, seed: u64) -> anyhow::Result<()> {
     let folder = paths::target().join("chaos").join(format!("seed-{seed}"));
     fs::create_dir_all(&folder)?;

@@ -23,7 +23,7 @@ pub(super) struct Build {
     pub(super) commit: String,
     /// Whether the programs were built from that commit without local changes.
     pub(super) exact: bool,
-    /// Key of the nodes' image: a digest of its contents.
+    /// The digest of the contents of the nodes' image.
     pub(super) image: String,
 }
 
@@ -92,7 +92,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// A requested schedule without results.
+    /// Creates the row for a schedule that has not run yet.
     pub(super) fn asked(seed: u64, frame: &Frame, events: &[Event], build: &Build) -> Row {
         Row {
             schema: SCHEMA,
@@ -107,7 +107,7 @@ impl Row {
         }
     }
 
-    /// Whether this row is a result for the schedule `asked`.
+    /// Whether this row has the same schedule, settings and build as `asked`.
     pub(super) fn answers(&self, asked: &Row) -> bool {
         let about = |row: &Row| (row.schema, row.seed, row.nodes, row.tls, row.seconds);
         let same = about(self) == about(asked) && self.schedule == asked.schedule;
@@ -159,8 +159,8 @@ pub(super) fn read(text: &str) -> Vec<Row> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// The last result of each requested schedule, in the order of their seeds. Also returns earlier
-/// results that failed.
+/// Returns the newest result of each requested schedule, sorted by seed. The second list holds the
+/// earlier, failed results of these schedules.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {

@@ -16,7 +16,8 @@ pub(super) fn took(took: Option<Duration>) -> String {
     took.map_or("never".to_owned(), |took| format!("{:.1} s", took.as_secs_f64()))
 }
 
-/// The report as a page of the book. `before` are earlier results that failed and were repeated.
+/// Formats the report as a page of the book. `before` holds the earlier, failed results of
+/// schedules that were run again.
 pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
     let fine = rows.iter().filter(|row| row.fine).count();
@@ -29,12 +30,12 @@ pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
         "# Results of a fault test
 
 [Test with faults](chaos.md) shows one schedule of faults. This page shows the results of
-{count}, of {seconds} seconds each, on {nodes} nodes {tls} certificates, every one on a cluster
-of its own: {faults} while clients wrote and read.
+{count}. Each ran for {seconds} seconds on its own cluster of {nodes} nodes {tls} certificates.
+In total, the test injected {faults} while clients wrote and read.
 
 **{fine} of {total} schedules passed all checks.**
 
-A schedule is a list of faults, generated from a number, its seed. A new fault follows about every
+A schedule is a list of faults, generated from a random seed. A new fault follows about every
 two seconds, even if earlier faults are still active. Meanwhile, six clients write, read and
 increment a counter, each on any node that answers. At the end, all faults are repaired, and the
 responses that clients received are compared with the data in the store. Requests without a response
@@ -73,7 +74,7 @@ fn flags(row: &Row) -> String {
     flags
 }
 
-/// The checks, how much each of them covered, and how often it failed.
+/// A table with a row for each check: how much data it examined, and how often it failed.
 fn claims(rows: &[Row]) -> String {
     let sum = |pick: fn(&Row) -> usize| rows.iter().map(pick).sum::<usize>();
     let allowed = CONVERGED.as_secs();
@@ -99,7 +100,7 @@ fn claims(rows: &[Row]) -> String {
             sum(|row| row.stale),
         ),
         (
-            "each term, the time between two elections, has one leader",
+            "each Raft term has one leader",
             counted(sum(|row| row.elections), "term"),
             sum(|row| row.split),
         ),
@@ -209,7 +210,7 @@ fn cell(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace(['|', '`', '*', '[', ']'], " ")
 }
 
-/// Lists the failed results of repeated schedules.
+/// Lists the earlier failures of schedules that were run again.
 fn again(before: &[Row]) -> String {
     let one = |row: &Row| format!("- seed {}, on {}: {}\n", row.seed, row.day, wrong(row));
     let all: String = before.iter().map(one).collect();
@@ -269,8 +270,8 @@ mod tests {
         let text = markdown(&[played(1), lost.clone(), late], &[lost]);
         for part in [
             "# Results of a fault test\n",
-            "results of\n3 schedules, of 60 seconds each, on 5 nodes without certificates",
-            "of its own: 9 faults while",
+            "3 schedules. Each ran for 60 seconds on its own cluster of 5 nodes without cert",
+            "injected 9 faults while",
             "**1 of 3 schedules passed all checks.**",
             "| confirmed writes are in the store at the end | 210 confirmed writes | 2 |",
             "has one leader | 6 terms | 0 |",

@@ -1,8 +1,8 @@
 //! Makes a schedule of faults from a seed.
 //!
-//! A schedule contains only faults that are possible in the nodes' state at that time. At most one
-//! network partition and one degraded network are active at once. The caller repairs the remaining
-//! faults at the end.
+//! Each fault is possible at its scheduled time: for example, a stopped node is never paused. At
+//! most one network partition and one degraded network are active at once. The caller repairs the
+//! remaining faults at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const DELAYS: [u32; 3] = [20, 80, 200];
 /// Rate limits in kbit/s. They slow a member down, but still let it keep up.
 const RATES: [u32; 3] = [1000, 2000, 4000];
 
-/// A kind of fault. Repairs have no kind.
+/// A kind of fault. Actions that repair a fault have no kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Kind {
@@ -108,7 +108,8 @@ pub(super) enum Action {
     /// Runs `quorate cluster size` on a node (first field) to set the desired number of voters
     /// (second field). The request fails without a quorum.
     Resize(u8, u8),
-    /// Deploys a directory with this number, to all nodes or to one.
+    /// Deploys a directory. The fields are the deploy's number and its target node (`None`: all
+    /// nodes).
     Deploy(u32, Option<u8>),
     /// Runs `quorate deploy rollback` on the node.
     Rollback(u8),
@@ -197,7 +198,7 @@ pub(super) struct Frame {
     pub(super) nodes: u8,
     /// Duration of the schedule.
     pub(super) over: Duration,
-    /// Whether new nodes need a token, which only nodes with a quorum can create.
+    /// Whether new nodes need a join token, which only a cluster with a quorum can create.
     pub(super) tokens: bool,
     /// The kinds of faults that the schedule can contain.
     pub(super) kinds: Vec<Kind>,
@@ -207,14 +208,15 @@ pub(super) struct Frame {
 struct World {
     nodes: Vec<Fate>,
     cut: bool,
-    /// Whether a node's network is degraded. The plan degrades one network at a time, because the
-    /// toolkit verifies each fault by sending probes to the other nodes.
+    /// Whether packet loss, a delay or a rate limit is active. A schedule has only one such fault
+    /// at a time. The toolkit verifies each fault with probes to the other nodes, and a second
+    /// fault would disturb these probes.
     bad: bool,
-    /// Whether the cluster was resized to one voter. The flag is never cleared, because a later
-    /// resize can fail.
+    /// Whether the desired size was ever set to one voter. The flag is never cleared, because a
+    /// later request for more voters can fail.
     alone: bool,
-    /// Whether new nodes need a token, which only nodes with a quorum can create. If set, all nodes
-    /// also get their graph from deploys.
+    /// Whether new nodes need a join token, which only a cluster with a quorum can create. In such
+    /// a cluster, all nodes also get their graph from deploys.
     tokens: bool,
     /// Number of deployed directories.
     deploys: u32,
@@ -293,7 +295,7 @@ impl World {
         choices
     }
 
-    /// The possible network faults of the running nodes.
+    /// The network faults that can be injected into the running nodes.
     fn networks(&self, up: &[u8], dice: &mut Dice) -> Vec<Action> {
         let mut choices = Vec::new();
         if !self.cut {

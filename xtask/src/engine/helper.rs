@@ -64,7 +64,7 @@ impl Engine {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
             Backend::Local(_) => {
-                let text = "it is a plain process, which uses the network of this machine";
+                let text = "the node is a plain process and has no network of its own";
                 return Err(EngineError::other(text));
             }
         };
@@ -74,8 +74,8 @@ impl Engine {
 
     async fn help_out(&self, id: &str) -> Answer<(i64, Vec<String>)> {
         self.power(id, Power::Start).await?;
-        // Ignore the result: the call reports a non-zero exit code as an error, but the container
-        // has ended either way.
+        // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
+        // container has ended in that case too.
         if let Backend::Docker(docker) = &self.backend {
             let _ended =
                 docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
@@ -99,7 +99,8 @@ fn body(spec: &HelperSpec, passing: bool) -> models::ContainerCreateBody {
         labels: Some(spec.labels.clone().into_iter().collect()),
         host_config: Some(models::HostConfig {
             memory: Some(MEMORY),
-            // With an init process, a sleeping helper stops immediately on request.
+            // The init process forwards signals, so that a sleeping helper stops as soon as it is
+            // asked to.
             init: Some(true),
             auto_remove: Some(passing),
             network_mode: Some(match &spec.beside {

@@ -40,8 +40,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Tags an image, even if it already has this tag. Tagging makes the engine record the current
-    /// time for the image, whereas loading does not.
+    /// Tags an image, even if it already has this tag. The engine records when an image was last
+    /// tagged, but not when it was loaded.
     pub(crate) async fn tag_image(&self, image: &str, repository: &str, tag: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -2,8 +2,8 @@
 //! same API with nodes that are plain processes.
 //!
 //! Only this module uses bollard. Errors are distinguished by status code, never by text. Requests
-//! use no field newer than API 1.41. bollard 0.21 sends no API version, so each engine interprets
-//! requests according to its own newest version.
+//! use no field newer than API 1.41. bollard 0.21 sends no API version, so each engine assumes the
+//! newest API version that it supports.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -81,7 +81,7 @@ pub(crate) struct Machine {
     pub(crate) limits: [bool; 3],
 }
 
-/// Why a call failed, as far as callers need to know.
+/// The kinds of failure that callers need to distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// 404: the object does not exist.
@@ -239,17 +239,17 @@ pub(crate) struct ContainerSpec {
     pub(crate) publish: Option<(u16, u16)>,
     /// The name of a volume, and the folder of the container where it is mounted.
     pub(crate) state: Option<(String, String)>,
-    /// Memory in bytes.
+    /// The memory limit in bytes.
     pub(crate) memory: i64,
-    /// Processor time in billionths of a processor.
+    /// The CPU limit, in billionths of a processor.
     pub(crate) nano_cpus: i64,
     /// The container's labels.
     pub(crate) labels: Labels,
 }
 
 impl Engine {
-    /// Connects to the same engine as the docker command and asks for its version. A wrong or
-    /// missing engine is therefore reported immediately, in one sentence.
+    /// Connects to the same engine as the docker command and asks for its version. This first
+    /// request detects a missing or outdated engine before any work begins.
     pub(crate) async fn connect() -> anyhow::Result<Engine> {
         let endpoint = Endpoint::current().map_err(|why| Exit::error(Exit::MISSING, why))?;
         let unreachable = |why: &str| Exit::error(Exit::MISSING, silent(&endpoint, why));

@@ -150,8 +150,8 @@ impl Engine {
         };
         let options = query::KillContainerOptionsBuilder::new().signal("INT").build();
         docker.kill_container(id, Some(options)).await?;
-        // Ignore the result: the call reports a non-zero exit code as an error, but the container
-        // has ended either way.
+        // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
+        // container has ended in that case too.
         let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
         Ok(())
     }
@@ -206,8 +206,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. Stale connections of removed containers
-    /// are dropped first. If a container still uses the network, the error names that container.
+    /// Removes a network. Succeeds if it does not exist. Disconnects any removed containers that
+    /// the network still lists. If a container still uses the network, the error names that
+    /// container.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -238,7 +239,7 @@ impl Engine {
     /// disconnected after a restart.
     pub(crate) async fn unplug(&self, id: &str, network: &str) -> Answer<()> {
         let Backend::Docker(docker) = &self.backend else {
-            let text = "it is a plain process, which uses the network of this machine";
+            let text = "the node is a plain process and has no network of its own";
             return Err(EngineError::other(text));
         };
         let request =
@@ -281,7 +282,7 @@ async fn removed(docker: &Docker, id: &str) {
     drop(ended);
 }
 
-/// Disconnects containers that no longer exist from a network, by force. Returns the names of the
+/// Forcibly disconnects removed containers that a network still lists. Returns the names of the
 /// containers that remain connected.
 async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> {
     let seen = docker.inspect_network(network, None::<query::InspectNetworkOptions>).await;
@@ -295,8 +296,8 @@ async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> 
         let there = docker.inspect_container(&id, None::<query::InspectContainerOptions>).await;
         match there.map_err(EngineError::from) {
             Err(failure) if failure.trouble == Trouble::Missing => {
-                // Use the name, because the engine cannot find a removed container's connection by
-                // id.
+                // Pass the container's name, because the engine cannot disconnect a removed
+                // container by its id.
                 let request =
                     models::NetworkDisconnectRequest { container: name, force: Some(true) };
                 gone(docker.disconnect_network(network, request).await)?;
@@ -311,13 +312,13 @@ async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> 
 async fn kill(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
     let options = query::KillContainerOptionsBuilder::new().signal("KILL").build();
     docker.kill_container(id, Some(options)).await?;
-    // Ignore the result: the call reports a non-zero exit code as an error, but the container has
-    // ended either way.
+    // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
+    // container has ended in that case too.
     let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
     Ok(())
 }
 
-/// Treats a missing object as a successful removal.
+/// Turns a "not found" error into success, because the object to remove is already gone.
 pub(super) fn gone(done: Result<(), bollard::errors::Error>) -> Answer<()> {
     match done.map_err(EngineError::from) {
         Err(failure) if failure.trouble == Trouble::Missing => Ok(()),

@@ -1,10 +1,10 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! By default, nodes run the debug build of the agent, because it shares its libraries with the
-//! toolkit and builds minutes faster. They run the optimised agent instead if an up-to-date build
-//! of it exists. Tests, packages and benchmarks build the optimised agent. Cargo decides whether a
-//! program is up to date, but is only run if a source has changed since the last build in this
-//! checkout.
+//! By default, nodes run the debug build of the agent, because it reuses the toolkit's compiled
+//! libraries and so saves minutes of build time. They run the optimised agent instead if an
+//! up-to-date build of it exists. Tests, packages and benchmarks build the optimised agent. This
+//! module runs cargo only if a source file has changed since the last build in this checkout. Cargo
+//! then decides what to rebuild.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -51,13 +51,13 @@ struct Memory {
     /// The checkout that was built. It is recorded because a target folder may be copied to another
     /// checkout with other sources.
     root: PathBuf,
-    /// The sources and the program.
+    /// The size and time stamps of each source file and of the program.
     files: Vec<Seen>,
 }
 
 impl Memory {
     /// Records a build. Returns `None` if a source changed after the build began, because the
-    /// program may be older than that change.
+    /// program may not include that change.
     fn new(root: &Path, began: SystemTime, sources: &[PathBuf], program: &Path) -> Option<Memory> {
         let mut files: Vec<Seen> = sources.iter().filter_map(|path| stamp::look(path)).collect();
         if files.iter().any(|seen| seen.is_newer(began)) {
@@ -153,8 +153,8 @@ impl Program {
     }
 }
 
-/// The sources in a dependency file of cargo. Its format is `target: source source`, with escaped
-/// spaces.
+/// Parses the source paths from a dependency file (`.d`) that cargo wrote. The format is
+/// `target: source source`, with escaped spaces.
 fn sources(listed: &str) -> Vec<PathBuf> {
     let Some((_, list)) = listed.lines().next().unwrap_or_default().split_once(": ") else {
         return Vec::new();
@@ -175,7 +175,8 @@ mod tests {
     use super::{Memory, sources};
     use crate::paths;
 
-    /// The line in a source that makes cargo rebuild it for another checkout.
+    /// The line of a source file that reads `QUORATE_CHECKOUT`. That line makes cargo rebuild the
+    /// program when the checkout's path changes.
     fn mark(source: &str) -> String {
         let text = std::fs::read_to_string(paths::root().join(source)).unwrap();
         text.lines().find(|line| line.contains("(\"QUORATE_CHECKOUT\")")).unwrap().to_owned()

@@ -1,7 +1,7 @@
 //! Packs layers into an archive that the engine can load.
 //!
-//! The archive is loaded instead of imported, because an import would create a new image every time
-//! and leave the old one behind. Loading the same bytes results in the same image on Docker and on
+//! The archive is meant for `docker load`. `docker import` would create a new image every time and
+//! leave the old one behind. Loading the same bytes results in the same image on Docker and on
 //! Podman.
 
 use serde_json::json;
@@ -11,9 +11,11 @@ use super::files::Contents;
 use super::layer::{Entries, Entry, tar};
 use crate::project::NODE_IMAGE;
 
-/// The label with the image's key, a digest of its content. Containers of the image have it too.
+/// The label with the image's key, a digest of its content. Containers inherit this label from
+/// their image.
 pub(crate) const IMAGE_KEY: &str = "dev.quorate.image-key";
-/// Labels of the image besides its key. The Dockerfile is checked against them.
+/// The image's labels other than [`IMAGE_KEY`]. A test checks that the Dockerfile sets the same
+/// labels.
 pub(crate) const LABELS: [(&str, &str); 1] = [("dev.quorate.schema", "1")];
 /// Environment variables of the programs in a node.
 pub(crate) const ENVIRONMENT: [&str; 2] =

@@ -1,5 +1,5 @@
-//! Reads from a program's file which libraries it needs. The program may be for another machine, so
-//! neither the program nor a loader is run.
+//! Finds the libraries that a program needs by parsing its ELF file. It does not run the program or
+//! a loader, because the program may be built for another architecture.
 
 use std::path::{Path, PathBuf};
 

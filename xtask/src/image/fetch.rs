@@ -64,8 +64,8 @@ async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(
     for folder in ["lists/partial", "cache/archives/partial", "debs", "root", "sources"] {
         std::fs::create_dir_all(work.path().join(folder)).map_err(cannot)?;
     }
-    // With an empty list of installed packages, apt can download a different version from the
-    // installed one.
+    // Give apt an empty list of installed packages. It can then download any version, even if this
+    // machine has another version installed.
     std::fs::write(work.path().join("status"), "").map_err(cannot)?;
     if let Some(lists) = lists {
         std::fs::write(work.path().join("sources/debian.sources"), lists).map_err(cannot)?;
@@ -114,8 +114,8 @@ async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), Str
         .args(["-o", &format!("Dir::State::Lists={}", work.join("lists").display())])
         .args(["-o", &format!("Dir::State::status={}", work.join("status").display())])
         .args(["-o", &format!("Dir::Cache={}", work.join("cache").display())])
-        // Do not let apt switch to its own user, which cannot read our folder. The folder contains
-        // nothing that needs protection.
+        // Do not let apt switch to its sandbox user, which cannot read our temporary folder. This
+        // is safe, because the folder contains nothing that needs protection.
         .args(["-o", "APT::Sandbox::User="])
         .args(arguments)
         .current_dir(work.join("debs"));

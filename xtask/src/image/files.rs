@@ -13,14 +13,14 @@ use crate::project;
 pub(crate) struct Contents {
     /// etcd, busybox, libraries and the minimal system.
     pub(crate) base: Entries,
-    /// The agent, and the files that no other program needs.
+    /// The agent, and the libraries that only the agent needs.
     pub(crate) agent: Entries,
     /// All files that were read. Later runs check them for changes.
     pub(crate) inputs: Vec<PathBuf>,
 }
 
-/// The minimal system: one user, an empty graph, and name lookups from files and from the engine's
-/// DNS server.
+/// The text files of the minimal system. They define the users `root` and `nobody`, and an empty
+/// graph. Host names are resolved through `/etc/hosts` and the engine's DNS server.
 const TEXTS: [(&str, &str); 6] = [
     ("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n"),
     ("etc/group", "root:x:0:\nnogroup:x:65534:\n"),
@@ -120,8 +120,8 @@ struct Libraries {
     arch: String,
     dynamic: bool,
     seen: BTreeSet<PathBuf>,
-    /// The path in the image for each file of this machine. A file with two names, such as the
-    /// loader, is included only once.
+    /// Maps each included file on this machine to its path in the image. A file with two names,
+    /// such as the loader, is included only once.
     places: BTreeMap<PathBuf, PathBuf>,
     pending: Entries,
     inputs: Vec<PathBuf>,

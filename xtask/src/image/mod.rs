@@ -1,10 +1,10 @@
 //! `cargo xtask image`: builds the container image of the nodes. It uses files on this machine, and
 //! needs no registry or Dockerfile.
 //!
-//! The image is named after the digest of its two layers, which is called its key. The lower layer
-//! holds etcd, busybox and libraries, and the upper layer holds the agent. The inputs of the last
-//! build are recorded in the target folder, so checking an unchanged image costs only a few dozen
-//! `stat` calls.
+//! The image has two layers. Their digest is called the image's key, and is used as its tag. The
+//! lower layer holds etcd, busybox and libraries, and the upper layer holds the agent. The inputs
+//! of the last build are recorded in the target folder, so checking an unchanged image costs only a
+//! few dozen `stat` calls.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -131,8 +131,8 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
 pub(crate) enum Planned {
     /// Nothing has to be built or fetched for the image.
     Known(Prepared),
-    /// The steps that must run before the image's key is known. The caller prints "would" before
-    /// each step.
+    /// The steps that must run before the image's key is known. Each text completes a line that
+    /// starts with "would", such as "would build the agent".
     Unknown(Vec<String>),
 }
 
@@ -249,8 +249,8 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
         }
     };
     engine.load_image(archive).await?;
-    // Tag the image again, so that the engine records the time. `gc` needs that time to find old
-    // images, because all our images have the same creation time.
+    // Tag the image again, so that the engine records when it was tagged. `cluster gc` finds old
+    // images by that time, because all our images have the same creation time.
     engine.tag_image(&image.tag, NODE_IMAGE, &image.key).await?;
     let size = engine.image_size(&image.tag).await?.unwrap_or_default();
     Ok(Loaded { size, fresh: true })

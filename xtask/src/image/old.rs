@@ -1,5 +1,6 @@
-//! Removes images that no node runs any more, because each change of the agent creates a new image.
-//! The two newest unused images are kept, and so are images that a user has tagged.
+//! Removes images that no node runs any more. They would otherwise pile up, because each change of
+//! the agent creates a new image. The two newest unused images are kept, and so are images that a
+//! user has tagged.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +21,8 @@ pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     let mut dated = Vec::new();
     for image in engine.images().await?.into_iter().filter(ours) {
         let tagged = engine.image_tagged(&image.id).await?;
-        // Skip images without a tag time. Podman does not report that time, so such an image might
-        // be new.
+        // Skip images whose time of tagging is unknown, because they might be new. Podman does not
+        // report that time.
         if !tagged.is_empty() && !tagged.starts_with("0001") {
             dated.push((tagged, image));
         }
@@ -39,7 +40,7 @@ pub(super) async fn remove(engine: &Engine, new: &str) {
     }
 }
 
-/// Whether quorate created the image and it has no other names.
+/// Whether quorate created the image and no user has added a tag to it.
 fn ours(image: &Image) -> bool {
     let own = |tag: &String| tag.rsplit_once(':').is_some_and(|(name, _)| NAMES.contains(&name));
     image.labels.contains_key(IMAGE_KEY) && image.tags.iter().all(own)

@@ -35,8 +35,8 @@ impl Given {
     }
 }
 
-/// The file that remembers which busybox last passed the check. It saves reading the two megabytes
-/// of busybox on each `up`.
+/// The file that records which busybox binary last passed [`usable`]. With this record,
+/// `cluster up` need not read the two megabytes of busybox each time.
 const BUSYBOX: &str = "busybox.json";
 
 /// The programs that were found.
@@ -75,7 +75,7 @@ pub(crate) fn missing_program(program: &str, arch: &str, why: &str) -> anyhow::E
         format!(
             "no Linux {program} found for {arch} ({why}). Debian/Ubuntu: apt install {package}. \
              Fedora: dnf install \
-             {program}. Mac: image build --{program} PATH to a Linux binary, or \
+             {program}. Mac: pass a Linux binary with `image build --{program} PATH`, or \
              build from compose/Dockerfile."
         ),
     )
@@ -110,7 +110,7 @@ pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
 }
 
 /// Checks whether nodes can run this file as `program`. Reads only the start of etcd and etcdctl,
-/// because they are large and each `up` checks them.
+/// because these files are large and every `cluster up` checks them.
 fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     use std::io::Read;
     let cannot = |e: std::io::Error| format!("{}: {e}", path.display());

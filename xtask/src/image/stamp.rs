@@ -16,9 +16,9 @@ pub(crate) struct Seen {
     path: PathBuf,
     length: u64,
     changed: u64,
-    /// When the system last changed the file's metadata (ctime). It is needed because a program
-    /// that was copied over this one can have the same length and modification time (`cp -p`,
-    /// packages).
+    /// When the system last changed the file's metadata (ctime). The ctime reveals that the file
+    /// was replaced even if its length and modification time are unchanged, as after `cp -p` or a
+    /// package upgrade.
     touched: (i64, i64),
 }
 
@@ -102,8 +102,8 @@ mod tests {
         let before = vec![look(&program).expect("seen")];
         assert!(unchanged(&before));
         let time = std::fs::metadata(&program).and_then(|data| data.modified()).expect("a time");
-        // The system updates the clock for file times only every few milliseconds, so repeat the
-        // change.
+        // File times advance only every few milliseconds, so rewrite the file until its ctime
+        // differs.
         let until = SystemTime::now() + Duration::from_secs(2);
         while unchanged(&before) && SystemTime::now() < until {
             std::fs::write(&program, "two").expect("a file");

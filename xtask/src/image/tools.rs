@@ -15,11 +15,12 @@ use crate::project::TOOLS_IMAGE;
 const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
 /// Loads the image into the engine and returns its tag. If the engine has it already, this needs
-/// only a few `stat` calls and one request. With `late`, the image contains `netshim`. Only Linux
-/// can build `netshim`, so elsewhere the engine's kernel has to delay packets itself.
+/// only a few `stat` calls and one request. If `late` is set, the image also contains `netshim`,
+/// which delays packets. `netshim` builds only on Linux. On other systems, delays need a kernel
+/// with `netem`.
 ///
 /// # Errors
-/// This machine lacks a program or has it for another architecture, or `netshim` does not build.
+/// A program is missing or built for another architecture, or `netshim` does not build.
 pub(crate) async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String> {
     let arch = engine.about().arch.clone();
     let given = Given::from_environment();

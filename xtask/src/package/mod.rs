@@ -40,7 +40,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let agent = match args.agent {
         Some(agent) => agent,
         None => {
-            ui.line("agent", "cargo builds it with all optimisations; this takes 5 to 10 minutes");
+            ui.line("agent", "building with all optimisations; this takes 5 to 10 minutes");
             image::wait_for_optimised_agent()?
         }
     };
@@ -98,11 +98,11 @@ fn version() -> String {
     }
 }
 
-/// Packs the tree. Its files belong to root, and its directories have the usual modes, whatever the
-/// umask here is. The tarball leaves out `etc`, so that unpacking it never overwrites an
-/// administrator's edits.
+/// Packs the files below `tree` into a tarball. In the tarball, root owns all files, and the modes
+/// of directories do not depend on the current umask. The tarball leaves out `etc`, so that
+/// unpacking it never overwrites an administrator's edits.
 fn tarball(tree: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
-    let name = tree.file_name().context("the tree has no name")?.to_string_lossy();
+    let name = tree.file_name().context("the folder to pack has no name")?.to_string_lossy();
     let path = folder.join(format!("{name}-{}-linux.tar.gz", std::env::consts::ARCH));
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);

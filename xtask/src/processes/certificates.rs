@@ -21,7 +21,7 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// The names of these files in an agent's `tls` folder.
+    /// The file names of the two certificates and the key in an agent's `tls` folder.
     pub(crate) const NAMES: [&str; 3] = ["authority.crt", "host.crt", "host.key"];
 
     /// The paths of the files in `folder`, with the names in [`Self::NAMES`].

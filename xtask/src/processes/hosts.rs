@@ -18,8 +18,9 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// Time between two probes while a cluster forms. Frequent probes would distort the comparison:
-/// they slow down the busiest etcd, and the baseline script does not have that cost.
+/// Time between two probes while agents form a cluster. More frequent probes would slow down the
+/// busiest etcd. That would distort the comparison, because the baseline script runs without these
+/// probes.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;
@@ -106,7 +107,8 @@ impl Host {
         Ok(())
     }
 
-    /// Starts the agent. Without seeds, it creates a cluster with a desired size.
+    /// Starts the agent. If `seeds` is empty, the agent creates a cluster whose desired size is
+    /// `size`.
     pub(crate) fn agent(
         &mut self,
         programs: &Programs,
@@ -182,8 +184,8 @@ impl Host {
         Ok(())
     }
 
-    /// Starts an agent as a client of the cluster. If the agent runs as another user, it cannot
-    /// read certificates.
+    /// Starts an agent as a client of the cluster. With `user`, the agent runs under that user ID
+    /// and cannot read the TLS key.
     pub(crate) fn client(
         &mut self,
         programs: &Programs,

@@ -72,7 +72,7 @@ impl Process {
     /// Waits until the process exits by itself. Returns its exit status and the time waited.
     pub(crate) fn wait(&mut self, within: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
         let mut status = None;
-        let took = until("the end of a process", Instant::now(), within, || {
+        let took = until("the exit of a process", Instant::now(), within, || {
             status = self.child.try_wait().ok().flatten();
             status.is_some()
         })?;
@@ -90,7 +90,8 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
-            // Resume the processes first, because a frozen etcd would not exit with its agent.
+            // Resume the process and its children first. Otherwise, a frozen etcd would outlive its
+            // agent.
             drop(self.signal_all(Signal::SIGCONT));
             drop(self.child.kill());
             drop(self.child.wait());

@@ -35,8 +35,8 @@ pub(super) struct Row {
 }
 
 impl Tables {
-    /// Returns the module table that covers a file (agent or toolkit), and the prefix that those
-    /// modules have in the table of library owners.
+    /// Returns the table of modules for the crate that contains `path`: the agent or the toolkit.
+    /// Also returns the prefix of these modules' names in [`Tables::owners`].
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }

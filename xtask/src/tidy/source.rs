@@ -27,8 +27,8 @@ pub(super) struct Source {
 /// A path in the code outside tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Named {
-    /// The segments of the path. The first segment is `crate` for items of the same crate. Other
-    /// paths are unchanged.
+    /// The segments of the path. A path to an item of the same crate is rewritten to start with
+    /// `crate`. Other paths are unchanged.
     pub(super) parts: Vec<String>,
     /// The line on which the path appears.
     pub(super) line: usize,

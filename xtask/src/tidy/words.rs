@@ -47,7 +47,7 @@ impl Visit<'_> for Habits<'_> {
     fn visit_attribute(&mut self, attribute: &syn::Attribute) {
         let line = attribute.span().start().line;
         if attribute.path().is_ident("allow") {
-            let message = "`allow`; use `expect` with a reason, which warns once it is unneeded";
+            let message = "`allow` can outlive its cause; use `#[expect]` with a reason instead";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         if attribute.path().is_ident("ignore") {
@@ -61,7 +61,7 @@ impl Visit<'_> for Habits<'_> {
 /// Finds paths that exist only on one machine. `here` lists such paths for this machine, for
 /// example the repository's root.
 pub(super) fn check_machine_paths(path: &str, text: &str, here: &[String]) -> Vec<Finding> {
-    // Join the paths from parts, so that the check does not report this file.
+    // Build these paths from pieces, so that the check does not find them in this source file.
     let common = [["/Us", "ers/"].concat(), ["/root", "/."].concat()];
     let mut found = Vec::new();
     for (index, line) in text.lines().enumerate() {

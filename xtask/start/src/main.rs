@@ -2,14 +2,15 @@
 //!
 //! This program has no dependencies, so that cargo builds it within a second. Before a first build,
 //! it says what is built and how long that takes. The toolkit and the agent are always built with
-//! the features of the whole workspace, so that every library is compiled once.
+//! the Cargo features of the whole workspace, so that every library is compiled once.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-// This variable makes cargo rebuild the program for another checkout; see `.cargo/config.toml`.
+// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
+// `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// The subcommands that start agents. For these, the first build includes the agent.
@@ -50,7 +51,7 @@ fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     Err(format!("cannot start {}: {failure}", toolkit.display()))
 }
 
-/// The programs to build before the toolkit starts, and the first message for the user.
+/// The programs to build before the toolkit starts, and the message to print before that build.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     programs: Vec<&'static str>,
@@ -58,8 +59,8 @@ struct Plan {
 }
 
 /// Decides which programs to build. If the command starts agents, the first build includes both the
-/// toolkit and the agent, which keeps all processors busy. On later runs, the toolkit builds the
-/// agent on demand.
+/// toolkit and the agent. Building them together keeps all processors busy. On later runs, the
+/// toolkit builds the agent on demand.
 fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
     let help = |one: &OsString| one == "--help" || one == "-h";
     let starts_agents =

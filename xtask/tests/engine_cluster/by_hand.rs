@@ -1,4 +1,4 @@
-//! Clusters for readers who continue an example by hand.
+//! `up --example` starts a cluster on which a reader can follow the steps of an example.
 
 use super::{Named, engine_there};
 

@@ -1,4 +1,5 @@
-//! `up --deploy` and `deploy` send a directory of this machine to nodes without a graph file.
+//! `up --deploy` and `deploy` send a directory from this machine to nodes that have no local graph
+//! file.
 
 use std::fs;
 use std::time::Duration;
@@ -34,8 +35,8 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     assert!(!left.contains("deploy"), "{left}");
 }
 
-/// Nodes may not change their own routes. So the deploy writes a file, and the test acts as the
-/// firewall that reads it.
+/// Simulates a deploy that closes the firewall. Nodes may not change their own routes, so the
+/// deploy only writes "closed" to a file. The test waits for that text and then isolates the node.
 #[test]
 fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     const LIMIT: Duration = Duration::from_secs(60);

@@ -83,8 +83,8 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // The engine cannot reconnect a node while our routes exist. This partition creates such a
-    // route.
+    // The engine cannot reconnect a node that has routes from a partition. Create such a route, to
+    // test that the toolkit handles this case.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
@@ -122,7 +122,7 @@ fn engine_timed_cut_ends_by_itself() {
     let before = routes(&demo);
     let text = demo.expect(0, &["isolate", "h2", "--mode", "reject", "--for", "15s"]);
     assert!(text.contains("cut       h2 from h1, h3, with an error, for 15s"), "{text}");
-    // Another cut of the same node has its own duration.
+    // This second partition of h2 has no duration, so it must remain when the first one ends.
     demo.expect(0, &["partition", "h2", "--from", "h3", "--one-way"]);
     let text = demo.expect(1, &["exec", "h2", "--", "nc -w 1 h1 2379 </dev/null"]);
     assert!(text.contains("No route to host"), "{text}");
@@ -199,7 +199,8 @@ fn engine_ineffective_cut_is_undone_and_exits_with_7() {
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
     let address = demo.expect(0, &["exec", "h2", "--", "hostname -i"]);
-    // With this address on its own interface, h1 answers itself, whatever its routes are.
+    // Give h1 the address of h2. h1 then answers its own probes to h2, so the partition appears to
+    // have no effect.
     meddle(&demo, "h1", &format!("ip addr add {}/32 dev lo", address.trim()));
     let text = demo.expect(7, &["partition", "h1", "--from", "h2", "--one-way"]);
     assert!(text.contains("the cut had no effect: h1 reached h2; undone"), "{text}");

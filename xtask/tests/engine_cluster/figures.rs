@@ -1,5 +1,5 @@
-//! Time limits for the toolkit's own work. They apply to a quiet machine with two processors, where
-//! `QUORATE_QUIET=1` is set. Elsewhere, they are twice as high.
+//! Time limits for the toolkit's own work. They are meant for an otherwise idle machine with two
+//! processors. Set `QUORATE_QUIET=1` on such a machine; without it, the limits are doubled.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ fn engine_clusters_of_each_size_come_up_and_go_in_time() {
     demo.expect(0, &["up", "--nodes", "1", "--no-wait"]);
     demo.expect(0, &["down"]);
     let sizes = [("3", 5.0, 2.0), ("10", 10.0, 3.0), ("30", 25.0, 6.0)];
-    // Thirty nodes take most of a minute, so only a quiet machine tries them.
+    // Thirty nodes take almost a minute, so test that size only with `QUORATE_QUIET=1`.
     for (nodes, seconds, gone) in &sizes[..if quiet() { 3 } else { 2 }] {
         let up = ["up", "--nodes", nodes, "--voters", "3", "--wait", "90s"];
         let text = bounded(&format!("{nodes} nodes up"), *seconds, || demo.expect(0, &up));
@@ -125,7 +125,7 @@ fn engine_image_is_small_and_reproducible() {
     assert_eq!(build(&agent), tag);
     assert_eq!(image(&tag).0, changed, "the same inputs give the same image");
 
-    // Each further image replaces an older one.
+    // From now on, each new image replaces an older image, so disk usage must stop growing.
     let mut another = || {
         bytes[11] += 1;
         std::fs::write(&agent, &bytes).unwrap();

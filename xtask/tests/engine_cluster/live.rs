@@ -1,4 +1,4 @@
-//! An author edits a chapter while it is served.
+//! Tests `book serve` while a chapter is being edited.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

@@ -28,7 +28,8 @@ impl Local {
         let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
         command.arg("cluster").args(arguments).env("QUORATE_CLUSTER", self.name);
         command.env("QUORATE_LOCAL", self.folder.path()).env("QUORATE_ENGINE", engine);
-        // No engine listens there, so `auto` has to use local nodes.
+        // No engine listens at this socket, so `--engine auto` has to run the nodes as plain
+        // processes.
         command.env("DOCKER_HOST", "unix:///nowhere/engine.sock");
         command
     }

@@ -37,7 +37,8 @@ mod stuck;
 mod wire;
 mod worn;
 
-// This variable makes cargo rebuild the program for another checkout; see `.cargo/config.toml`.
+// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
+// `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// Sends one request to the engine. Returns the status and the JSON body.
@@ -387,7 +388,8 @@ fn engine_only_a_missing_node_is_created_again() {
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 204);
     let plan = demo.expect(0, &["up", "--plan"]);
     assert_eq!(plan.lines().count(), 1, "{plan}");
-    // Do not wait: the old member of h2 has to count as dead before it is replaced.
+    // Use `--no-wait`, because the cluster replaces the old etcd member of h2 only after it has
+    // declared that member dead.
     demo.expect(0, &["up", "--no-wait"]);
     let after = ["h1", "h2", "h3"].map(started);
     assert_eq!((&after[0], &after[2]), (&before[0], &before[2]));

@@ -77,7 +77,7 @@ fn engine_status_reports_nodes_out_of_memory() {
     assert!(!text.contains("xxx"), "it was not killed");
     let status: Value = serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap();
     assert_eq!(status["nodes"][0]["out_of_memory"], true, "{status:#}");
-    // etcd may have been delayed by the lack of memory.
+    // Retry, because the lack of memory may have stalled etcd.
     until(&demo, 0, Duration::from_secs(30), &["status"]);
     assert!(demo.expect(0, &["status"]).contains("  ran out of memory\n"));
 }

@@ -35,7 +35,7 @@ fn engine_cluster_accepts_writes_while_a_node_is_dead() {
     }
 }
 
-/// Name, address and member id of each node, once each of them knows its own member.
+/// The name, address and member id of each node. Waits until every node reports its member id.
 fn who(demo: &Named) -> Vec<[String; 3]> {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {

@@ -85,8 +85,8 @@ fn engine_missing_programs_are_named_with_a_solution() {
         said(&output),
         format!(
             "error: no Linux etcd found for {arch} (this machine has no apt-get). Debian/Ubuntu: \
-             apt install etcd-server. Fedora: dnf install etcd. Mac: image build --etcd PATH to a \
-             Linux binary, or build from compose/Dockerfile.\n"
+             apt install etcd-server. Fedora: dnf install etcd. Mac: pass a Linux binary with \
+             `image build --etcd PATH`, or build from compose/Dockerfile.\n"
         )
     );
     let mac = folder.path().join("etcd-mac");
@@ -159,7 +159,7 @@ fn engine_failed_up_shows_the_last_lines_of_a_node() {
     assert_eq!(demo.left(), Vec::<String>::new());
 }
 
-/// A folder that contains this program under the name `nft`.
+/// Creates a folder with a copy of `/bin/{program}` that is named `nft`.
 fn instead_of_nft(program: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let nft = folder.path().join("nft");
@@ -178,7 +178,8 @@ fn engine_impossible_faults_change_nothing() {
     demo.expect(0, &["loss", "h1", "50%"]);
     demo.expect(0, &["heal"]);
     let before = (routes(&demo), rules(&demo), tags());
-    // In place of `nft`, `true` always succeeds and does nothing, and `ls` rejects all arguments.
+    // Two programs stand in for `nft`: `true` succeeds but does nothing, and `ls` rejects all
+    // arguments.
     let loss = &["loss", "h1", "--pct", "30"][..];
     let delay = &["delay", "h1", "--ms", "50", "--to", "h2"][..];
     for (program, fault, wanted) in [
@@ -203,7 +204,8 @@ fn engine_impossible_faults_change_nothing() {
         let output = command.env("PATH", path).output().unwrap();
         forget_new(&before.2);
         assert_eq!(output.status.code(), Some(7), "{output:?}");
-        // With some storage drivers, a long file name is an error, and `ls` reports that instead.
+        // `ls` treats its arguments as file names. With some storage drivers, it reports a name as
+        // too long instead of missing, so accept that error too.
         let other = "error: loss is not possible here: /usr/sbin/nft: cannot access ";
         let printed = said(&output);
         // The first delay in a checkout builds `netshim` and prints that before the error.

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{Named, engine_there};
 
-/// The start of a request to a registry, and the proxy's answer.
+/// The start of a request to pull an image from a registry. The proxy answers with [`REFUSAL`].
 const PULL: &[u8] = b"POST /images/create";
 const REFUSAL: &str = "HTTP/1.1 500 Internal Server Error\r\nContent-Type: application/json\r\n\
     Content-Length: 43\r\nConnection: close\r\n\r\n{\"message\":\"no registry is asked by tests\"}";
@@ -77,7 +77,7 @@ const KNOWN: [&str; 55] = [
     "Mounts",
     "Aliases",
 ];
-/// Fields that contain names chosen by the toolkit, not names of API fields.
+/// Fields whose keys the toolkit chooses, such as label names. These keys are not API fields.
 const NAMES_OF_OURS: [&str; 5] =
     ["Labels", "EndpointsConfig", "PortBindings", "ExposedPorts", "Config"];
 
@@ -121,7 +121,7 @@ fn pass(client: &UnixStream, kept: &Mutex<Vec<u8>>) {
     let Ok(engine) = UnixStream::connect(socket) else { return };
     let (mut from, mut to) = (engine.try_clone().unwrap(), client.try_clone().unwrap());
     std::thread::spawn(move || {
-        // The first side that closes its connection ends both directions.
+        // When either side closes its connection, stop forwarding in both directions.
         let _bytes = std::io::copy(&mut from, &mut to);
         to.shutdown(std::net::Shutdown::Both)
     });

@@ -66,13 +66,14 @@ fn engine_a_bad_network_ends_by_itself() {
     assert!(start.elapsed() > Duration::from_secs(2), "it ended after {:?}", start.elapsed());
 }
 
-/// The median of round trips from h1, in milliseconds, and the tables of its packet filter.
+/// Returns the median round-trip time from h1 to `to` in milliseconds, and the output of `ping` and
+/// `nft list tables` on h1.
 fn trips(demo: &Named, to: &str) -> (f64, String) {
     let ping = format!("ping -c 21 -i 0.02 {}; nft list tables 2>/dev/null", address(demo, to));
     let text = meddle(demo, "h1", &ping);
     let times = text.lines().filter_map(|line| line.split_once("time=")?.1.split(' ').next());
     let mut times: Vec<f64> = times.map(|time| time.parse().unwrap()).collect();
-    // When a delay ends, the packets that wait at that moment may be lost.
+    // Allow a few missing replies: when a delay ends, the packets still in its queue may be lost.
     assert!(times.len() >= 18, "{text}");
     times.sort_by(f64::total_cmp);
     (times[10], text)
@@ -103,7 +104,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // After an interrupt, the earlier fault applies again.
+    // Interrupting a command that sets a longer delay restores the previous delay.
     let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
     let begun = Instant::now();
     while !demo.expect(0, &["faults"]).contains("3000 ms") {

@@ -18,7 +18,8 @@ use crate::processes::usage::Usage;
 
 /// The numbers of agents to measure with. All agents apply deploys, and three of them are voters.
 const AGENTS: [usize; 2] = [3, 100];
-/// The number of files in a timed deploy, and their size. Each deploy adds a byte to each file.
+/// The number of files in a timed deploy, and the size of each file in bytes. Each deploy makes
+/// every file one byte longer.
 const SMALL: (usize, usize) = (10, 1_000);
 /// The number and size of the files in the memory measurement.
 const LARGE: (usize, usize) = (1, 1 << 20);
@@ -81,7 +82,8 @@ impl Site {
 }
 
 /// Measures the time from the start of `quorate deploy` until the last host has changed its files.
-/// For comparison, a script writes the same bytes and waits for one plain watch per host.
+/// For comparison, a script writes the same bytes to etcd and waits until one watch per host has
+/// received them.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
@@ -99,7 +101,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
                 let (began, start) = (SystemTime::now(), Instant::now());
                 deploy(bench, &hosts, &site)?;
                 ended.push(start.elapsed());
-                let record = records.try_recv().context("no record was stored")?;
+                let record = records.try_recv().context("the deploy stored no record")?;
                 stored.push(record.saturating_duration_since(start));
                 let applied = site.applied(&hosts).context("a host lacks a file")?;
                 Ok(applied.duration_since(began)?)
@@ -127,8 +129,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures only the file writes of a deploy, which the baseline script leaves out. Replaces the
-/// files of all hosts with one thread per processor, without agents or etcd.
+/// Measures how long a deploy's file writes take, because the baseline script writes no files.
+/// Replaces the files of all hosts with one thread per processor, without agents or etcd.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
     let replace = |first: usize| -> std::io::Result<()> {
@@ -161,10 +163,12 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
 }
 
-/// Watches a prefix, and reports when a change of a key that begins with `key` has arrived.
+/// Watches `prefix`. Whenever a key that begins with `key` changes, the returned channel receives
+/// the time at which the event arrived.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // Base64 encodes groups of three bytes, so search only for complete groups.
+    // Events contain the key in base64, which encodes three bytes at a time. Drop the last bytes of
+    // `key` if they do not fill a group, because their encoding would not match.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {
@@ -220,7 +224,7 @@ pub(super) fn memory(bench: &Bench) -> anyhow::Result<()> {
     for (((name, _), before), after) in looked.iter().zip(before).zip(used()?) {
         let [before, mapped] = [before.memory_kib, after.mapped_kib].map(|kib| kib >> 10);
         let after = after.memory_kib >> 10;
-        println!("A28 {name:5} of a voter: {before} -> {after} MiB, {mapped} of them from files");
+        println!("A28 {name:5} of a voter: {before} -> {after} MiB, {mapped} MiB file-backed");
     }
     ensure!(kept <= 50, "old deploys are not removed");
     Ok(())

@@ -1,5 +1,5 @@
-//! Measures events that must not disturb a cluster: a second agent on a state directory, a joining
-//! host that hangs, a killed agent.
+//! Measures three events that must not disturb a cluster. A second agent starts on a state
+//! directory that is in use, a joining host hangs, or an agent is killed.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -18,8 +18,9 @@ const REFUSED: i32 = 3;
 /// How long a cluster with a hanging member is observed.
 const HANGS: Duration = Duration::from_secs(2);
 
-/// Measures how soon a second agent on the same state directory exits, and the longest gap between
-/// two writes to the first agent meanwhile.
+/// Starts a second agent on a state directory that is in use, and measures how soon it exits.
+/// Meanwhile, a client writes to the first agent's etcd. Also measures the longest gap between two
+/// of these writes.
 pub(super) fn second_agent(bench: &Bench) -> anyhow::Result<()> {
     let (mut ends, mut gaps) = (Vec::new(), Vec::new());
     for _ in 0..bench.rounds {
@@ -77,8 +78,8 @@ pub(super) fn orphans(bench: &Bench) -> anyhow::Result<()> {
         let etcd = format!("/proc/{}/cmdline", hosts[0].etcd_id()?);
         let start = Instant::now();
         hosts[0].process()?.signal(Signal::SIGKILL)?;
-        // The file is empty for a zombie process, which counts as ended.
-        until("the end of etcd", start, FAILED, || {
+        // A zombie process has an empty `cmdline` file, and counts as ended.
+        until("the exit of etcd", start, FAILED, || {
             fs::read(&etcd).is_ok_and(|line| line.is_empty()) || !Path::new(&etcd).exists()
         })
     })?;

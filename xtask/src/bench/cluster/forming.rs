@@ -9,7 +9,7 @@ use crate::random::Dice;
 
 /// The numbers of hosts and of voters in a larger cluster.
 const CROWD: (usize, usize) = (20, 5);
-/// The longest pause between two starts in random order, in milliseconds.
+/// The longest pause between two starts when hosts start in random order, in milliseconds.
 const APART: u64 = 1_500;
 
 /// Measures the time from the first start until all hosts are voters and serve clients.
@@ -67,7 +67,8 @@ fn one(bench: &Bench, seed: u64) -> anyhow::Result<Duration> {
     let mut dice = Dice::new(seed);
     let size = [3, 5, 7][dice.index(3)];
     let mut hosts = Host::set(size, &bench.fresh()?)?;
-    // Each joining host gets the first host as a seed. About half of them also get a second seed.
+    // Each joining host gets the first host's URL in `--seeds`. About half of them also get a
+    // second URL.
     let urls: Vec<String> = hosts.iter().map(|host| host.url(&bench.programs)).collect();
     for number in dice.order(size) {
         let mut seeds = vec![urls[0].clone()];

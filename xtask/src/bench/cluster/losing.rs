@@ -95,9 +95,9 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until all members have the list of voters on disk. etcd writes its commit index to disk
-/// only with the next entry. A member that is killed before that restarts with an outdated list of
-/// voters.
+/// Waits until all members have the list of voters on disk. This needs further writes, because etcd
+/// saves its commit index only together with the next log entry. A member that is killed before
+/// that entry restarts with an outdated list of voters.
 fn settle(members: &[Gateway]) -> anyhow::Result<()> {
     for _ in 0..2 {
         let first = members.first().context("no hosts")?;
@@ -121,7 +121,7 @@ fn back(
         begin(number, &mut hosts[number])?;
         if started == hosts.len() / 2 {
             majority = Some(Instant::now());
-            // The remaining hosts are not needed.
+            // Enough hosts for a quorum have started, so the remaining hosts are not needed.
             break;
         }
         std::thread::sleep(Duration::from_millis(dice.below(APART)));
@@ -130,8 +130,8 @@ fn back(
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 
-/// Measures cluster formation, growth and leader failure with a short etcd heartbeat interval and
-/// election timeout.
+/// Repeats three measurements with a short heartbeat interval and election timeout in etcd: forming
+/// a cluster, growing it, and losing its leader.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
     forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;

@@ -1,5 +1,5 @@
-//! Measures the load that many client agents put on the leader's host. Also counts the events that
-//! the death of one agent causes.
+//! Measures the load on the leader's host when many agents join as clients. Also counts the changes
+//! in the store that the death of one agent causes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -20,7 +20,7 @@ pub(super) const VOTERS: usize = 3;
 const APART: Duration = Duration::from_millis(20);
 /// How long the leader's host is observed.
 const LOOK: Duration = Duration::from_secs(30);
-/// How long many agents may take to claim their names.
+/// Time limit for all agents to claim their host names in the store.
 const CLAIMED: Duration = Duration::from_secs(120);
 /// Time limit until a dead agent's claim on its host name expires. The limit is more than twice the
 /// duration of the lease.
@@ -36,8 +36,8 @@ const OF_A_USER: usize = 100;
 /// this ID.
 const FIRST_USER: u32 = 61_000;
 
-/// Whether the agents must run as several users to stay within the inotify limit. Fails if they do
-/// and this process is not root.
+/// Whether the agents must run as several users to stay within the inotify limit. Fails if several
+/// users are needed but this process does not run as root.
 fn several_users(agents: usize) -> anyhow::Result<bool> {
     let most: usize = fs::read_to_string(INSTANCES)?.trim().parse()?;
     // Leave some inotify instances for other programs of this user.
@@ -51,8 +51,8 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
     Ok(!enough)
 }
 
-/// Starts agents, the first three as voters, and waits until all of them have claimed their names.
-/// Returns how long the agents without a vote needed.
+/// Starts `count` agents, the first three as voters, and waits until all have claimed their host
+/// names. Returns the hosts, and how long the agents without a vote needed to join.
 pub(super) fn joined(bench: &Bench, count: usize) -> anyhow::Result<(Vec<Host>, Duration)> {
     let (programs, folder) = (&bench.programs, bench.fresh()?);
     let mut hosts = Host::set(count, &folder)?;
@@ -77,7 +77,7 @@ pub(super) fn joined(bench: &Bench, count: usize) -> anyhow::Result<(Vec<Host>, 
     Ok((hosts, took))
 }
 
-/// Measures the chosen number of agents, with three voters.
+/// Measures a cluster with as many agents as `--agents` specifies. Three of them are voters.
 pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     let (mut hosts, took) = joined(bench, usize::from(bench.options.agents))?;
     let (all, seed) = (hosts.len(), hosts[0].gateway());
@@ -106,7 +106,7 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     let gone = until("expiry of the claim", killed, ENDED, || claims().is_ok_and(|n| n < all))?;
     let events = revision(&seed)? - before;
     println!(
-        "A25 one of them killed: {events} event(s), its claim gone after {:.1} s; {written} \
+        "A25 one agent killed: {events} event(s), its host name free after {:.1} s; {written} \
          event(s) in {} s while idle",
         gone.as_secs_f64(),
         LOOK.as_secs()

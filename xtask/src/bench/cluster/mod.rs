@@ -73,7 +73,8 @@ const SHORT: (u32, u32) = (20, 200);
 
 type Measure = fn(&Bench) -> anyhow::Result<()>;
 
-/// The rows by name, and whether each is measured by default.
+/// For each row of the result table: its name, whether it is measured by default, and the function
+/// that measures it.
 const ROWS: [(&str, bool, Measure); 17] = [
     ("A1", true, forming::at_once),
     ("A1-crowd", true, forming::crowd),
@@ -156,7 +157,7 @@ impl Bench {
         (0..self.rounds).map(|_| once()).collect()
     }
 
-    /// Runs both measurements in each round, so that other load on the machine affects both.
+    /// Alternates between two measurements, so that other load on the machine affects both equally.
     fn both<T>(
         &self,
         mut agents: impl FnMut() -> anyhow::Result<T>,

@@ -13,16 +13,16 @@ use crate::processes::until;
 const STEPS: [usize; 6] = [3, 5, 7, 5, 3, 1];
 /// Number of hosts in the cluster that is resized.
 const HOSTS: usize = 7;
-/// Number of hosts in the measurement with short timers. All of them become voters.
+/// Number of hosts in the measurement with short etcd timeouts. All of them become voters.
 const GROWN: usize = 3;
 /// The key prefix under which spares register.
 const SPARES: &str = "/quorate/1/volunteer/";
 /// Time between two signals. Without a pause, the agent could receive them as one.
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
-/// Measures how long a follower, the leader and the last host need to stop after SIGINT, and the
-/// longest gap between two writes meanwhile. Also measures how soon a second or third SIGINT stops
-/// the leader while the other hosts are frozen.
+/// Measures how long a follower, the leader and the last remaining host need to stop after SIGINT.
+/// Records the longest gap between two writes during these stops. Also measures how soon a second
+/// or third SIGINT stops the leader while the other hosts are frozen.
 pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
     let (mut follower, mut led, mut last, mut gaps) = (vec![], vec![], vec![], vec![]);
     for _ in 0..bench.rounds {

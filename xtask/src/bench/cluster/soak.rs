@@ -22,7 +22,8 @@ const HISTORY: &str = "/quorate/1/history/";
 const KEPT: usize = 200;
 /// Permitted growth of memory, in percent.
 const FLAT: u64 = 10;
-/// Tolerance for files that are open only briefly, such as connections to a restarted host.
+/// Permitted increase in the number of open files. Some files are open only briefly, such as
+/// connections to a restarted host.
 const PASSING: usize = 4;
 
 /// A fault of a host. Each fault is repaired before the next fault starts.
@@ -37,8 +38,8 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Leave, Fault::Stop, Fault::Freeze];
-/// Minimum time between two kills of etcd. An agent gives up if its etcd exits five times without
-/// running healthily for a minute in between.
+/// Minimum time between two kills of etcd. After five exits of its etcd, an agent waits a long time
+/// before the next restart. It resets that count only when etcd has been healthy for a minute.
 const ETCD_EVERY: Duration = Duration::from_secs(90);
 
 /// Runs the cluster; fails if memory, open files or history grew.
@@ -152,8 +153,8 @@ impl Sample {
     }
 }
 
-/// The medians of the second and of the last quarter of the samples. The first quarter is skipped,
-/// because the agents are still warming up.
+/// Splits the samples into quarters, and returns the medians of the second and the last quarter.
+/// The first quarter is skipped, because the agents are still warming up.
 fn ends(samples: &[Sample]) -> Option<(Sample, Sample)> {
     let quarter = samples.len() / 4;
     let early = samples.get(quarter..2 * quarter)?;

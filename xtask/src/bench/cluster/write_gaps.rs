@@ -25,7 +25,8 @@ pub(super) fn beside<T>(
         let writer = scope.spawn(|| {
             let (mut last, mut gap) = (Instant::now(), Duration::ZERO);
             let mut asked = members.iter().cycle().peekable();
-            // Write once more after the end of `work`, because a gap may not be over yet.
+            // Write once more after `work` has ended, so that an outage that is still going on is
+            // measured in full.
             let mut ending = false;
             while !ending {
                 ending = stop.load(Ordering::SeqCst);

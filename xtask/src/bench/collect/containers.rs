@@ -1,5 +1,5 @@
 //! Measures the time from an edit in one container to the applied file in another. The baseline is
-//! a plain write and watch on the nodes' etcd.
+//! one client that writes to the nodes' etcd and another client that watches it.
 //!
 //! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
 //! command in a node takes longer than the operation being measured. This needs a local container
@@ -28,7 +28,7 @@ const INTO: &str = "/srv/in";
 const PORT: u16 = 2379;
 /// How long a command may take.
 const COMMAND: Duration = Duration::from_secs(10);
-/// Pause between two values, long enough for all hosts to process the first value.
+/// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
 
 /// The root directory of a node, as a path on this machine.

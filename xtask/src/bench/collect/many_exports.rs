@@ -17,9 +17,9 @@ const OPERATIONS: usize = 126;
 const PAGE: usize = 1_000;
 /// Size of one export's record in bytes.
 const RECORD: usize = 230;
-/// How often an agent is restarted.
+/// How many times an agent is restarted.
 const RESTARTS: usize = 5;
-/// How often one export is changed.
+/// How many times one export is changed.
 const CHANGES: usize = 10;
 
 fn graph(count: usize, changed: &str) -> String {
@@ -47,7 +47,8 @@ fn limits(members: &Members, count: usize) -> anyhow::Result<(Duration, Duration
     Ok((wrote, began.elapsed()))
 }
 
-/// Restarts an agent several times; returns how long it took to confirm all exports.
+/// Restarts an agent several times. Returns, for each restart, the time until the agent's status
+/// showed all exports.
 fn restarts(agent: &mut Agent, count: usize) -> anyhow::Result<Vec<Duration>> {
     let mut took = Vec::new();
     for _ in 0..RESTARTS {
@@ -85,7 +86,7 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // The last change completes the set of exports.
+        // Publishing is complete at the last watch event, so use the time of that event.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }
@@ -100,8 +101,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         while closed.try_recv().is_ok() {}
         let again = rank(&restarts(&mut agent, count)?, 50)?;
         std::thread::sleep(Duration::from_secs(2));
-        // A restarted agent rewrites its presence and progress records, but must not rewrite its
-        // exports.
+        // A restarted agent writes new records about its presence and progress to the store, but it
+        // must not write its exports again.
         let written = closed.try_iter().count();
         agent.stop()?;
         let start = rank(&start(bench, &members, &folder)?, 50)?;
@@ -114,9 +115,9 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
             also,
             ..Row::default()
         };
-        let also = format!("CPU of the members {used}");
+        let also = format!("etcd used {used} ms of CPU time");
         bench.add(row("S12 publish", ms(publish), Some(ms(wrote)), also));
-        let also = format!("start-up of {} subtracted from {}", number(start), number(again));
+        let also = format!("{} ms of start-up subtracted from {} ms", number(start), number(again));
         bench.add(row("S12 unchanged", (again - start).max(0.0), Some(ms(read)), also));
         let also = super::percentiles(&changes)?;
         bench.add(row("S12 change", rank(&changes, 50)?, None, also));

@@ -38,8 +38,8 @@ pub(super) struct Options {
 
 type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 
-/// For each row: its name, whether it is measured by default, and its function. Rows that need a
-/// container engine must be selected with `--rows`.
+/// For each row of the result table: its name, whether it is measured by default, and the function
+/// that measures it. Rows that need a container engine must be selected with `--rows`.
 const ROWS: [(&str, bool, Measure); 4] = [
     ("S11", true, to_other_hosts::to_other_hosts),
     ("S12", true, many_exports::of_one_host),
@@ -119,13 +119,13 @@ fn percentiles(all: &[Duration]) -> anyhow::Result<String> {
 }
 
 impl Bench {
-    /// Starts new members, and creates a folder for the agents that use them.
+    /// Starts new etcd members, and creates a folder for the agents that use them.
     fn members(&self) -> anyhow::Result<(Members, PathBuf)> {
         let folder = tempfile::Builder::new().prefix("run-").tempdir_in(&self.folder)?.keep();
         Ok((Members::start(&self.etcd, &folder)?, folder))
     }
 
-    /// An agent that exports and collects through the members, and runs no etcd.
+    /// Prepares an agent that runs no etcd of its own, and uses the members at the URLs in `seeds`.
     fn agent(&self, seeds: &str, folder: &Path, name: &str) -> Agent {
         let flags = ["--hostname", name, "--no-server", "--seeds", seeds];
         Agent::new(&self.agent, &folder.join(name), &flags)

@@ -23,8 +23,8 @@ const EACH: usize = 10;
 const AT_ONCE: usize = 10;
 /// How long the idle cluster is observed. Each host renews its lease at least once in this time.
 const QUIET: Duration = Duration::from_secs(25);
-/// Pause between two changes. It is just over a second, because agents need up to a second to store
-/// their progress.
+/// Pause between two changes. It is just over a second, because agents take up to a second after a
+/// change to report their progress to the store.
 const GAP: Duration = Duration::from_millis(1100);
 /// The gRPC methods that keep leases alive and check idle watches.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];

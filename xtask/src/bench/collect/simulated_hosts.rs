@@ -1,6 +1,6 @@
-//! Simulated hosts, which exist only as keys in the store. This module writes their export,
-//! publisher and presence records in the agent's format. It duplicates that format because the
-//! toolkit never links the agent's library.
+//! Simulated hosts, which exist only as keys in the store. This module writes the same records that
+//! a real agent would write. It duplicates their format because the toolkit never links the agent's
+//! library.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};

@@ -12,14 +12,14 @@ use super::{Bench, HostTimes};
 use crate::bench::file_events::Files;
 use crate::processes::agent::PATIENCE;
 
-/// Pause between two values, long enough for all hosts to process the first value.
+/// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// Minimum pause per agent. More agents need a longer pause, because each reports its progress to
-/// all others within a second.
+/// The pause between two values is at least this long for each collecting agent. More agents need a
+/// longer pause, because each agent reports its progress to all other agents within a second.
 const GAP_EACH: Duration = Duration::from_millis(11);
 
-/// Measures how long plain watches need: one client writes, and several others write each change to
-/// a file.
+/// Measures the baseline. One etcd client writes a key. Several other clients watch that key and
+/// write each change to a file.
 pub(super) fn raw(
     from: &Client,
     to: &[Client],

@@ -16,8 +16,8 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// The numbers of files in two traced runs. The difference between the runs gives the system calls
-/// per file.
+/// The numbers of files in two runs under `strace`. The difference between their system call counts
+/// gives the calls per file.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);
@@ -65,8 +65,8 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until all written data is on disk, so that no run has to wait for the data of an earlier
-/// one.
+/// Waits until all written data is on disk, so that one run's disk writes do not slow down the next
+/// run.
 fn settle() {
     nix::unistd::sync();
 }
@@ -87,7 +87,7 @@ fn both(plan: &Plan, tool: &Tool, shape: Shape, n: usize) -> anyhow::Result<[Fig
     Ok(figures)
 }
 
-/// The medians of several rounds of `both` for each tool and for the machine's limit.
+/// The median results of [`both`] over several rounds, for each tool and for the baseline.
 struct Rounds {
     /// The results in the order of the tools.
     tools: Vec<[Figure; 2]>,
@@ -180,7 +180,7 @@ fn ordered(
     Ok(())
 }
 
-/// Counts the system calls per additional file, for goal G10.
+/// Counts the system calls that the agent makes for each additional file.
 fn calls(plan: &mut Plan) -> anyhow::Result<()> {
     let Some(strace) = tools::on_path("strace") else {
         plan.notes.push("cannot count system calls: `strace` is not installed".to_owned());
@@ -200,7 +200,7 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
             traced.extend(command.iter().cloned());
             timed::timed(&traced, &folder.join("log"))?;
             machine_limit::verify(&target, n)?;
-            *count = total_calls(&fs::read_to_string(summary)?).context("no total from strace")?;
+            *count = total_calls(&fs::read_to_string(summary)?).context("strace gave no total")?;
         }
     }
     let each = |phase: usize| {
@@ -227,8 +227,8 @@ fn total_calls(summary: &str) -> Option<u64> {
     total.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// S6: measures the time from the start of the process until it writes the first file, writes the
-/// last file, and exits.
+/// S6: measures how soon after its start a tool writes the first file, writes the last file, and
+/// exits.
 fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     let peers = plan.peers(n);
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(&peers).cloned().collect();
@@ -268,7 +268,7 @@ fn touches(plan: &Plan, tool: &Tool, n: usize) -> anyhow::Result<[Duration; 3]> 
     let command = tool.prepare(Shape::Flat, n, &folder, &target)?;
     let watch = Watcher::new(&target)?;
     let log = File::create(folder.join("log"))?;
-    let (program, arguments) = command.split_first().context("there is no command")?;
+    let (program, arguments) = command.split_first().context("the command is empty")?;
     let mut run = Command::new(program);
     run.args(arguments)
         .env_clear()

@@ -75,7 +75,8 @@ fn damage(target: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>>
     let watch = Watcher::new(target)?;
     let mut times = Vec::new();
     for round in 0..rounds as usize {
-        // Step by a large prime, so that consecutive rounds do not damage neighbouring files.
+        // Advance the file number by a large prime, so that consecutive rounds do not damage
+        // neighbouring files.
         let (at, how) =
             ((round * 7919) % n, machine_limit::DAMAGES[round % machine_limit::DAMAGES.len()]);
         let (name, content) = (workload::name(at), workload::content(at));
@@ -183,7 +184,8 @@ pub(super) fn idle(
     n: usize,
     over: Duration,
 ) -> anyhow::Result<Vec<Row>> {
-    // Compare two sizes to get the memory per file. This excludes fixed costs such as loaded code.
+    // Compare two agents with different numbers of files to get the memory per file. The difference
+    // excludes fixed costs such as loaded code.
     let fewer = n / 10;
     let [less, less_text] = resting(agent, &folder.join("fewer"), fewer)?;
     let mut kept = Kept::start(agent, folder, n, "")?;
@@ -206,7 +208,7 @@ pub(super) fn idle(
     Ok(vec![
         row("S9 wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
         row("S9 memory", "MiB", mib, "the whole process".to_owned()),
-        row("S9 each", "KiB", each, format!("per file beyond {fewer}, not counting its YAML")),
+        row("S9 each", "KiB", each, format!("per file after the first {fewer}, without YAML")),
         row("S9 instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
     ])
 }

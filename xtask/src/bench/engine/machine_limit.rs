@@ -1,4 +1,5 @@
-//! The machine's limit: a single-threaded baseline that does only the unavoidable work.
+//! The baseline for the engine benchmarks. It does only the unavoidable work, on one thread. The
+//! result table shows its times as the machine's limit.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};

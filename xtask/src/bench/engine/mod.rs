@@ -1,9 +1,9 @@
 //! `cargo xtask bench engine`: runs the same workload with the agent, with other tools and with a
 //! minimal baseline program. It compares the results with the goals.
 //!
-//! Each round works in a new folder, and nothing is deleted before the end. When ext4 creates a
-//! file, it checks recently freed inodes one by one, so deleting files would make the next round up
-//! to ten times slower.
+//! Each round works in a new folder, and nothing is deleted before the end. Deleting files would
+//! make the next round up to ten times slower: ext4 checks all recently freed inodes whenever it
+//! creates a file.
 
 mod apply;
 mod keep;
@@ -55,7 +55,7 @@ pub(super) struct Options {
 
 /// All scenarios.
 const SCENARIOS: [&str; 9] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9"];
-/// How many received values are measured.
+/// How many values are sent to a file in the measurements of [`receive`].
 const ARRIVALS: u32 = 40;
 /// How long a converged agent is observed.
 const IDLE: Duration = Duration::from_secs(60);
@@ -87,7 +87,7 @@ impl Plan {
         Ok(made.context("cannot make a folder")?.keep())
     }
 
-    /// How often a workload of this size is repeated. The table shows the median.
+    /// How many times a workload of this size is repeated. The table shows the median.
     fn times(&self, n: usize) -> usize {
         match n {
             _ if self.options.quick => 1,

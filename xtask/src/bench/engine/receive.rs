@@ -1,6 +1,6 @@
-//! Measures how soon a received value reaches its file while another resource is busy (S8). The
-//! value comes from a local resource or from another host's export. The measurement fails if the
-//! busy resource restarts.
+//! Measures how soon the agent writes a new value to a file while another resource is busy (S8).
+//! The value comes from a local resource or from another host's export. The measurement fails if
+//! the busy resource restarts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::processes::{Process, free_port};
 const LOST: Duration = Duration::from_secs(5);
 /// How long agents may take to find each other and to converge.
 const REST: Duration = Duration::from_secs(120);
-/// Pause between two values, long enough for all hosts to process the first value.
+/// Pause before the next value is sent, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(50);
 
 /// The file that receives the values, and its folder.
@@ -148,7 +148,7 @@ pub(super) fn exported(
         )
     };
     let rule = format!("collect:\n- kind: file\n  pattern: {}/\n", received.folder.display());
-    // A cluster with one voter, the exporting host.
+    // Form a cluster whose only voter is the exporting host.
     let urls = [(); 4].map(|()| format!("http://127.0.0.1:{}", free_port()));
     let host = |name, client, peer, more: &[&str]| {
         let flags = ["--hostname", name, "--ideal-cluster-size", "1"];

@@ -41,15 +41,15 @@ impl Row {
 pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> {
     let output = File::create(log).context("cannot write a log")?;
     let peak = log.with_extension("peak");
-    // Start the command through a small wrapper. A child inherits its parent's memory at the fork,
-    // so the peak of a direct child would include the memory of this process.
+    // Start the command through a small wrapper program. If this process forked the command
+    // directly, the command's peak memory would include the memory of this process.
     let wrapper = Path::new("/usr/bin/time");
     let mut words = Vec::new();
     if wrapper.is_file() {
         words.extend([wrapper.into(), "-f".into(), "%M".into(), "-o".into(), peak.clone().into()]);
     }
     words.extend_from_slice(command);
-    let (program, arguments) = words.split_first().context("there is no command")?;
+    let (program, arguments) = words.split_first().context("the command is empty")?;
     let mut run = Command::new(program);
     run.args(arguments)
         .env_clear()

@@ -1,5 +1,5 @@
-//! Finds the installed tools to compare the agent with, and prepares the command that runs each
-//! tool once.
+//! Finds the installed tools that the agent is compared with. Prepares a command for each tool that
+//! applies the workload once.
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};

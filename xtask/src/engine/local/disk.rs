@@ -63,8 +63,8 @@ impl Node {
         Ok(fs::write(self.disk().join(path), text)?)
     }
 
-    /// Links a folder of the node to another place, so that its content is kept when the node is
-    /// removed.
+    /// Replaces a folder of the node with a link to a folder outside it. The content is then kept
+    /// when the node is removed.
     pub(super) fn keep(&self, place: &Path, folder: &str) -> Answer<()> {
         fs::create_dir_all(place)?;
         fs::set_permissions(place, Permissions::from_mode(0o700))?;
@@ -73,8 +73,8 @@ impl Node {
         Ok(std::os::unix::fs::symlink(place, inside)?)
     }
 
-    /// Converts a path in the node to a path on this machine. Paths that already start with the
-    /// node's folder stay the same, because the node's agent reports such paths.
+    /// Converts a path in the node to a path on this machine. A path that already starts with the
+    /// node's folder is not changed. The node's agent prints its paths in that form.
     fn below(&self, path: &str) -> Answer<PathBuf> {
         let disk = self.disk();
         let inside = Path::new(path).strip_prefix(&disk).unwrap_or(Path::new(path));

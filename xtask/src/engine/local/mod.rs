@@ -1,10 +1,11 @@
 //! An engine without containers: nodes are plain processes of this machine, on loopback addresses.
 //!
 //! Containers, networks, volumes and images are files below one folder. They have the same names
-//! and labels as in a real engine, so that every command works on them. Each node has a folder as
-//! its disk. The agent's state and configuration directories are redirected into that folder. Any
-//! other absolute path in a command is a path of this machine. Nodes have no network of their own,
-//! so network faults are not possible. Memory and processor time cannot be limited.
+//! and labels as in a real engine, so that the toolkit's commands work the same way with both
+//! engines. Each node has a folder as its disk. The agent's state and configuration directories are
+//! redirected into that folder. Any other absolute path in a command is a path of this machine.
+//! Nodes have no network of their own, so network faults are not possible. Memory and processor
+//! time cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -86,7 +87,7 @@ impl Local {
     /// The system is not Linux. Only Linux assigns all of 127.0.0.0/8 to the machine.
     pub(crate) fn new() -> anyhow::Result<Local> {
         if !cfg!(target_os = "linux") {
-            let text = "--engine local needs Linux, where all of 127.0.0.0/8 is this machine. \
+            let text = "--engine local needs Linux, where all of 127.0.0.0/8 is loopback. \
                         Start a container engine instead.";
             return Err(Exit::error(Exit::MISSING, text));
         }
@@ -244,7 +245,7 @@ impl Local {
         self.root.join("kept").join(volume)
     }
 
-    /// Size of the programs with this tag. `None` if they do not exist.
+    /// The total size of the programs in the image with this tag. `None` if there is no such image.
     pub(crate) fn image_size(&self, tag: &str) -> Answer<Option<i64>> {
         let folder = self.image(tag);
         if read::<Stored>(&folder.join("image.json"))?.is_none() {
@@ -344,7 +345,7 @@ impl Node {
     fn made(&self) -> Answer<Made> {
         let missing = || EngineError {
             trouble: Trouble::Missing,
-            message: format!("there is no {}", self.folder.display()),
+            message: format!("there is no node in {}", self.folder.display()),
         };
         read(&self.record())?.ok_or_else(missing)
     }
@@ -354,13 +355,14 @@ impl Node {
         self.images.join(made.spec.image.rsplit([':', '/']).next().unwrap_or_default())
     }
 
-    /// Converts the paths in an argument to paths on this machine.
+    /// Rewrites the paths in a command argument, so that they point to the node's files on this
+    /// machine.
     fn mapped(&self, word: &str, programs: &Path) -> String {
         let mut word =
             word.replace(project::AGENT_PATH, &programs.join(project::AGENT).to_string_lossy());
         for name in MAPPED {
-            // Undo any earlier mapping first, so that no path gets the node's folder as a prefix
-            // twice.
+            // The path may already start with the node's folder. Remove that prefix first, so that
+            // it is not added twice.
             let here = self.disk().join(name.trim_start_matches('/'));
             let here = here.to_string_lossy();
             word = word.replace(&*here, name).replace(name, &here);
@@ -386,7 +388,7 @@ impl Node {
     }
 }
 
-/// Treats a missing object as a successful removal.
+/// Turns a "not found" error into success, because the object to remove is already gone.
 fn gone(done: io::Result<()>) -> Answer<()> {
     match done {
         Err(failure) if failure.kind() == io::ErrorKind::NotFound => Ok(()),

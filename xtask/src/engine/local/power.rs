@@ -137,7 +137,7 @@ impl Node {
     pub(super) async fn kill(&self) -> Answer<()> {
         let ran = matches!(self.state(), State::Running | State::Paused);
         loop {
-            // Search again in each round, because a process may have started another one.
+            // Search again in each round, because a process may have forked since the last search.
             let all = process::of(&self.folder.to_string_lossy());
             if all.is_empty() {
                 break;
