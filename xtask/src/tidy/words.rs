@@ -47,7 +47,7 @@ impl Visit<'_> for Habits<'_> {
     fn visit_attribute(&mut self, attribute: &syn::Attribute) {
         let line = attribute.span().start().line;
         if attribute.path().is_ident("allow") {
-            let message = "`allow` can outlive its cause; use `#[expect]` with a reason instead";
+            let message = "`allow`; use `#[expect]` with a reason, so rustc warns if it is unused";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         if attribute.path().is_ident("ignore") {
