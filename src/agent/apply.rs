@@ -21,16 +21,17 @@ use crate::planner::{self, Input, Plan};
 use crate::yaml::Edit;
 
 impl Agent {
-    /// Compiles the program with the exports of other hosts, and runs the graph. If the program
-    /// does not compile, it is rejected, and the previous graph keeps running.
+    /// Compiles the program (the parsed graph file) together with the exports of other hosts, and
+    /// runs the resulting graph. If the program does not compile, it is rejected, and the previous
+    /// graph keeps running.
     pub(super) async fn apply_desired(&mut self) {
         if self.is_undecided() {
             return;
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // Keep the error. Only the previous program compiled; the newest version of the graph
-            // file is still rejected.
+            // The program that just compiled is the previous one. The newest version of the graph
+            // file is still rejected, so keep its error.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -40,9 +41,9 @@ impl Agent {
         }
     }
 
-    /// Whether this host still has to learn which deploy it runs. Meanwhile it must not publish,
-    /// because an empty list would withdraw the exports that it published before the agent
-    /// restarted.
+    /// Whether this host still has to learn which deploy it runs. Until it knows, it must not
+    /// publish its list of exports. The list would be empty, and would withdraw the exports from
+    /// before the agent's restart.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
         is_undecided && self.executor.running.generation == 0
@@ -53,7 +54,8 @@ impl Agent {
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
-        // A retry of an earlier deploy must not replace this one.
+        // Forget any deploy that was rejected earlier, so that a retry cannot replace the new
+        // deploy.
         self.graph_file.forget_rejected();
         match loaded {
             Ok((source, warnings)) => {
@@ -88,7 +90,7 @@ impl Agent {
         let view = self.exchange.known_exports();
         let known = self.note_completeness(&view);
         if is_new {
-            // A full compilation is slow, so let other threads execute the waiting runs.
+            // A full compilation keeps this thread busy, so hand the queued runs to other threads.
             self.executor.runs.hand_over();
         }
         let (exports, overrides) = (&view.exports, &self.settings.everywhere());
@@ -110,8 +112,8 @@ impl Agent {
         // The engine must not converge while it expects further changes of the graph.
         self.report_completeness().await;
         if !is_amended {
-            // Do not publish the waiting exports of the old graph: they may reveal fields that must
-            // now be sealed.
+            // Drop the old graph's exports that still wait for their resource to run. They could
+            // reveal fields that the new graph seals.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -128,7 +130,8 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // Check again, now that this host knows which resources it exports to itself.
+        // Check again whether the graph is complete. This host may collect its own exports, and
+        // only now is their list known.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -182,8 +185,9 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // If the rules have changed, do a trial compilation first. The real compilation would
-        // switch to the exports of the new rules even if the file is then rejected.
+        // If the collect rules have changed, do a trial compilation first. The real compilation
+        // makes the agent follow the exports that the new rules select, even if the file is then
+        // rejected.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -199,16 +203,16 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // Process the exports again: the previous graph has missed any that arrived during this
-        // attempt.
+        // Process the exports again. Exports that arrived while the new file was compiled are
+        // missing from the previous graph.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // The revert may have parsed the old text again. Tell the planner that the program
-                // is still the same.
+                // `revert` may have parsed the old text into a new `Program` value. Tell the
+                // planner that this value equals the program that it already knows.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -319,8 +323,8 @@ impl Agent {
         self.note_certainty();
     }
 
-    /// Updates `is_graph_sure`, which tells a purge whether a path that the graph does not name is
-    /// certainly unmanaged.
+    /// Updates `is_graph_sure`. If this flag is true, a directory with `purge` may treat every path
+    /// that is not in the graph as unmanaged.
     fn note_certainty(&mut self) {
         let collects = !self.graph_file.program().collect.is_empty();
         let sure = self.desired.collected_before.is_sure(collects);
@@ -341,8 +345,9 @@ impl Agent {
         KnownExports { now, once: read && settled }
     }
 
-    /// Records whether the graph for these exports is complete. Resources with `purge` wait for a
-    /// complete graph. Returns true if the graph has just become complete.
+    /// Records whether the graph includes all exports that the collect rules select. Resources with
+    /// `purge` wait until the graph is complete in this sense. Returns true if it has just become
+    /// complete.
     fn completes(&mut self, view: &ExportsView, withheld: bool) -> bool {
         let program = self.graph_file.program();
         let completeness = &mut self.desired.completeness;
@@ -362,8 +367,8 @@ impl Agent {
         lacked && whole
     }
 
-    /// Runs the resources that waited for a complete graph, if `just_now` is true. Call this with
-    /// the result of `completes`, after the graph has started.
+    /// If `just_now` is true, runs the resources that waited for a complete graph. Pass the result
+    /// of `completes` as `just_now`, and call this after the graph has started.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

@@ -1,5 +1,6 @@
-//! Decides when the agent has converged: nothing is running or pending, the exchange with other
-//! hosts is complete, and with `--durable` all changes are on the disks.
+//! Decides when the agent has converged. No resource may be running or pending, and the exchange of
+//! exports with other hosts must be complete. With `--durable`, all changes must also be on the
+//! disks.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -63,8 +64,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Tells the deploy follower whether all resources have run. After a new deploy, the follower
-    /// waits for that before its final check of the connection to the store.
+    /// Tells the task that follows deploys whether all resources have run. Once they have, that
+    /// task checks for the last time that the new deploy has not cut this host off from the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
@@ -76,7 +77,8 @@ impl Agent {
     }
 
     /// Whether the graph includes all exports of other hosts, and the store has this host's own
-    /// exports. Exports that cannot be published are logged and not waited for.
+    /// exports. If an export cannot be published, the agent logs the error and does not wait for
+    /// that export.
     fn has_exchanged(&self) -> bool {
         if self.is_undecided() {
             return false;
@@ -143,8 +145,8 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // Keep the record from before the restart until this host knows which deploy to run. The
-        // exception is a rejected deploy, which the host has to report.
+        // Until this host knows which deploy to run, leave its convergence record from before the
+        // restart in the store. Replace the record earlier only to report a rejected deploy.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;

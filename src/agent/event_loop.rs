@@ -25,8 +25,8 @@ use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
 use crate::store::Store;
 
-/// How many events the loop handles before it lets other tasks run. The thread that polls the loop
-/// may also have resources to run.
+/// How many events the loop handles before it yields. The loop must yield because the thread that
+/// polls it may also have resources to run.
 const ROUNDS: u32 = 64;
 /// How long a starting agent waits for this host's labels if the graph has templates. The wait is
 /// usually short, because the labels are cached in the state directory.
@@ -216,7 +216,7 @@ impl Agent {
         }
     }
 
-    /// Publishes exports whose resource has begun to run.
+    /// Publishes the exports that were waiting for their resource to start running.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

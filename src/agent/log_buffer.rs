@@ -1,6 +1,6 @@
-//! Combines the log lines of one poll of the agent's loop into one write, since ten thousand
-//! changed files would otherwise cause ten thousand system calls. Other threads write their lines
-//! directly.
+//! Buffers the log lines from one poll of the agent's loop, and writes them with one system call.
+//! Otherwise, ten thousand changed files would cause ten thousand system calls. Other threads write
+//! their lines directly.
 
 use std::cell::RefCell;
 use std::io::{self, Write};

@@ -35,16 +35,16 @@ pub const RUN_TARGET: &str = "quorate::run";
 pub const EXIT_DONE: u8 = 0;
 /// The graph was rejected, or something failed while the agent ran.
 pub const EXIT_FAILED: u8 = 1;
-/// The agent did not start: its state directory, host name or a port is in use, or its state is
-/// damaged or belongs to another cluster.
+/// The agent did not start. Either its state directory, host name or a port is in use, or its state
+/// is damaged or belongs to another cluster.
 pub const EXIT_REFUSED: u8 = 3;
 /// `--max-runtime` expired before the agent was done.
 pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long a thread for blocking calls waits for the next call before it ends. A longer wait would
-/// wake the process up long after the agent has converged.
+/// How long an idle thread of Tokio's blocking pool lives. The end of a thread wakes the process,
+/// so a longer time would cause a wake-up long after the agent has converged.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart waits for blocked tasks.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -83,8 +83,8 @@ pub fn run(settings: Settings) -> u8 {
             code
         }
         startup::End::Restart { order, folder, host } => {
-            // The next agent locks the state directory, so every task that has it open must end
-            // first.
+            // The restarted agent has to lock the state directory, so wait for the tasks that still
+            // have the directory open.
             runtime.shutdown_timeout(BLOCKED_TASKS_LIMIT);
             restart::start(&order, &folder, &host)
         }

@@ -144,9 +144,9 @@ impl Surroundings {
     }
 
     /// The default state directory of `host`. Its path contains the host name, so that several
-    /// agents on one machine need no flags. A systemd service uses `$STATE_DIRECTORY` instead. If
-    /// that directory has no state yet, but a manually started agent left state in
-    /// `$STATE_DIRECTORY/HOST`, the service uses that subdirectory.
+    /// agents on one machine need no flags. A systemd service uses `$STATE_DIRECTORY` instead. A
+    /// manually started agent may have left its state in `$STATE_DIRECTORY/HOST`. The service uses
+    /// that subdirectory if `$STATE_DIRECTORY` itself has no state yet.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

@@ -92,7 +92,8 @@ pub(super) async fn run(settings: Settings) -> End {
 /// Reads the first graph. The error lists all mistakes in it.
 ///
 /// Call this on the thread that starts the agent, so that the agent reuses the memory that the
-/// parser frees. On another thread, ten thousand files would take 34 MiB more.
+/// parser frees. If another thread parsed a graph of ten thousand files, the agent would need 34
+/// MiB more.
 fn first_source(settings: &Settings) -> Result<ParsedFile, String> {
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
@@ -126,7 +127,8 @@ impl Refusal {
     }
 }
 
-/// Provides the store: a cluster membership, or the locked state directory of a standalone agent.
+/// The agent's membership in a cluster. A standalone agent has no membership, and only holds the
+/// lock of its state directory.
 enum Membership {
     Alone { _folder: Arc<state_folder::StateFolder> },
     Cluster(Box<cluster::ClusterHandle>),
@@ -253,7 +255,8 @@ impl RunningAgent {
     /// Runs the agent's loop, and then stops the exchange and the membership.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // Threads that finish runs also poll the loop. After the loop, only this task continues.
+        // Wrap the agent's loop in a relay, so that a thread that finishes a run can poll the loop
+        // itself. The shutdown after the loop runs on this task only.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
@@ -275,8 +278,8 @@ impl RunningAgent {
             executor.runs.kill().await;
         }
         executor.watches.stop(stage == ShutdownStage::Killed).await;
-        // Exports of a host that leaves the cluster are withdrawn, since it will not return before
-        // its lease expires.
+        // Withdraw the exports if the host leaves the cluster. The host will not come back, so
+        // there is no reason to keep them until their lease expires.
         let leaves = stage == ShutdownStage::Stopping { leave: true };
         let withdraw = settings.withdraw || leaves;
         let (modes, wanted) = watch::channel(stop_mode(stage));
@@ -310,8 +313,8 @@ impl RunningAgent {
     }
 }
 
-/// Stops the exchange, then the membership. After a second signal, the agent does not wait until
-/// its exports are withdrawn. They then expire with their lease.
+/// Stops the exchange of exports, and then the cluster membership. After a second signal, the agent
+/// no longer waits for its exports to be withdrawn. They then expire with their lease.
 async fn stop_services(
     exchange: ExchangeTasks,
     withdraw: bool,
@@ -354,9 +357,9 @@ fn state_dir(settings: &Settings) -> Result<(PathBuf, Option<TemporaryState>), R
     Ok((folder, None))
 }
 
-/// Fails if the machine's host name has changed, for example through DHCP. Otherwise the agent
-/// would start with an empty state directory, generate new passwords, and possibly create a second,
-/// empty cluster.
+/// Fails if the machine's host name has changed, for example through DHCP. Without this check, the
+/// agent would start with an empty state directory. It would generate new passwords, and might
+/// create a second, empty cluster.
 fn reject_new_name(
     settings: &Settings,
     around: &Surroundings,
@@ -392,8 +395,8 @@ async fn membership(
     Ok((Membership::Cluster(Box::new(handle)), store, folder))
 }
 
-/// Refines the error that the state directory belongs to another host. If the user chose no host
-/// name, the cause is that the machine was renamed.
+/// Replaces the error "the state directory belongs to another host" with "the machine was renamed".
+/// This applies only if the user did not choose a host name.
 fn explain_new_name(
     settings: &Settings,
     refusal: crate::cluster::StartError,

@@ -7,7 +7,8 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 
 /// How long `systemctl start` waits for an agent whose cluster does not answer. The agent itself
-/// keeps waiting after this time. The limit keeps it from delaying a boot or a package upgrade.
+/// keeps waiting after this time. Without the limit, the agent could delay a boot or a package
+/// upgrade.
 const LONGEST_START: Duration = Duration::from_secs(20);
 
 /// Waits for the agent to start. Reports readiness after the start, or after `LONGEST_START` at the

@@ -19,7 +19,8 @@ const PREFIX: &str = "quorate-";
 /// Marker file. A marked directory whose lock is free can be removed.
 const MARK: &str = "temporary";
 
-/// The environment variable that passes the directory on when the agent restarts through exec.
+/// The environment variable that passes the temporary directory to the new agent when the agent
+/// restarts through exec.
 pub(super) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
 
 /// How many times to try removing a directory. A task that is still ending can add a file to it.
@@ -76,8 +77,8 @@ pub(super) fn hand_over_to(process: u32, folder: &Path) -> OsString {
     value
 }
 
-/// The directory in [`STATE_DIR_VARIABLE`]. Child processes inherit the variable, so the process ID
-/// has to match.
+/// Returns the directory named in [`STATE_DIR_VARIABLE`], if the variable also holds this process
+/// ID. The ID is checked because child processes inherit the variable.
 fn handed_over(value: Option<&OsStr>, process: u32) -> Option<PathBuf> {
     let folder = value?.as_bytes().strip_prefix(format!("{process}:").as_bytes())?;
     let folder = PathBuf::from(OsStr::from_bytes(folder));

@@ -28,7 +28,8 @@ impl ConvergenceTimer {
         if self.converged { None } else { Some(self.idle_since?.after(self.idle_time?)) }
     }
 
-    /// Restarts the idle period. Called when a routine check failed or changed something.
+    /// Restarts the idle period. Called when a routine check, such as a poll, has failed or changed
+    /// something.
     pub(super) fn restart(&mut self, now: Timestamp, commands: &mut Vec<Command>) {
         self.idle_since = self.idle_since.map(|_| now);
         if std::mem::take(&mut self.converged) {

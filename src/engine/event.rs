@@ -101,7 +101,8 @@ pub enum Command {
         vertex: VertexId,
         /// The run id to return in [`Event::Finished`].
         run: RunId,
-        /// Whether a predecessor with a notifying edge has changed since the last successful run.
+        /// Whether this run is a refresh: since the last successful run, a predecessor that
+        /// notifies this vertex has changed something.
         refresh: bool,
         /// Values from other resources that replace fields of this one.
         received: Fields,
@@ -122,7 +123,7 @@ pub enum Command {
     Stopped,
 }
 
-/// Settings that an engine keeps for its whole life.
+/// Settings that stay fixed for the lifetime of an engine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// How long the engine must be idle before it reports convergence. With `None`, it never does.

@@ -6,7 +6,8 @@ use super::{Command, Engine, State, Timestamp, VertexId};
 use crate::graph::Graph;
 
 impl Engine {
-    /// Returns the slots that `new` changes, or `None` if the fast path cannot be used.
+    /// Returns the slot indexes of the vertices that differ in `new`, or `None` if the fast path
+    /// cannot be used.
     pub(super) fn changed_slots(&self, new: &Graph) -> Option<Vec<usize>> {
         let old = self.graph.as_ref()?;
         let alike = old.name == new.name && old.vertices.len() == new.vertices.len();
@@ -19,7 +20,8 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // Use the slow path if the resource starts or stops counting its events as changes.
+                // Use the slow path if `event_is_change` differs between the old and the new
+                // resource.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

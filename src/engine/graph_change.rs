@@ -48,9 +48,9 @@ impl Engine {
         self.removed_runs.insert(resource.clone(), gone);
     }
 
-    /// Splits the slots into those to keep and those to replace or remove, both sorted by id. Equal
-    /// vertices are kept. If the graph changed, failed vertices with `rewatch` are replaced even if
-    /// they are equal.
+    /// Returns the slots to keep, and the slots to replace or remove. Both lists are sorted by id.
+    /// A vertex is kept if it is equal in both graphs. As an exception, a failed vertex with
+    /// `rewatch` is replaced whenever anything in the graph has changed.
     fn partition_slots(&mut self, new: &Graph) -> (Vec<VertexState>, Vec<VertexState>) {
         let slots = std::mem::take(&mut self.slots);
         let Some(old) = &self.graph else { return (slots, Vec::new()) };
@@ -119,8 +119,8 @@ impl Engine {
         self.apply_inherited_refreshes();
     }
 
-    /// Delivers each refresh inherited from an earlier engine, if the graph has a notifying edge
-    /// from its sender to its receiver.
+    /// Delivers the refreshes that were still pending when the previous agent stopped. Each is
+    /// delivered only if the graph has a notifying edge from its sender to its receiver.
     fn apply_inherited_refreshes(&mut self) {
         for (from, to) in std::mem::take(&mut self.inherited_refreshes) {
             match self.position(&to).filter(|at| self.notifies(&from, *at)) {

@@ -35,7 +35,7 @@ impl Locks {
         self.last_ticket
     }
 
-    /// Queues a slot for these locks. Does nothing if it is queued already.
+    /// Queues the vertex in slot `at` for these locks. Does nothing if it is queued already.
     pub(super) fn join(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) {
         for one in locks {
             if self.by_semaphore.entry(one.clone()).or_default().queue.insert((ticket, at)) {
@@ -44,7 +44,7 @@ impl Locks {
         }
     }
 
-    /// Removes a slot from the queues of these locks.
+    /// Removes the vertex in slot `at` from the queues of these locks.
     pub(super) fn leave(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) {
         for one in locks {
             self.change(one, |lock| {
@@ -60,8 +60,8 @@ impl Locks {
         }
     }
 
-    /// Takes all of these locks for a waiting slot. Returns `false` if any lock is not available to
-    /// the slot.
+    /// Takes all of these locks for the waiting vertex in slot `at`. Returns `false` if any of the
+    /// locks is not available to that vertex.
     pub(super) fn take(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) -> bool {
         let first = |one: &Semaphore| self.first_in_queue(one).any(|next| next == (ticket, at));
         if !locks.iter().all(first) {
@@ -82,7 +82,8 @@ impl Locks {
         Some(self.first_in_queue(&one).collect())
     }
 
-    /// Empties all queues. Needed when the slots are renumbered.
+    /// Empties all queues. The queues refer to vertices by slot index, and a new graph changes
+    /// these indexes.
     pub(super) fn forget_queues(&mut self) {
         self.by_semaphore.retain(|_, lock| {
             lock.queue.clear();
@@ -90,7 +91,7 @@ impl Locks {
         });
     }
 
-    /// The first n slots in the queue of a lock that can admit n more runs.
+    /// The slots at the front of a lock's queue: as many as the lock can still admit.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

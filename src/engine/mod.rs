@@ -61,7 +61,8 @@ pub struct Engine {
     slots: Vec<VertexState>,
     /// The slot that the last lookup found. Most lookups ask for the same slot or the next one.
     last_found: usize,
-    /// Slots that can start a run. They stay here while the engine is paused.
+    /// The indexes in `slots` of the vertices that can start a run. They stay here while the engine
+    /// is paused.
     ready: BTreeSet<usize>,
     /// Slots whose state must be updated before the step ends. They are sorted by rank, so that
     /// each is updated only once per step.
@@ -75,7 +76,7 @@ pub struct Engine {
     tally: Tally,
     /// Number of failed vertices that will be retried a limited number of times.
     limited_retries: usize,
-    /// Number of vertices that run, or will run, only for a routine check.
+    /// Number of vertices whose current or next run is only a routine check, such as a poll.
     routine_checks: usize,
     /// A routine check changed something or failed.
     check_found_work: bool,
@@ -83,7 +84,8 @@ pub struct Engine {
     /// No more resources are expected from other hosts.
     complete: bool,
     convergence: ConvergenceTimer,
-    /// Refreshes that an earlier engine did not handle, as pairs of sender and receiver.
+    /// Refreshes that were still pending when the previous agent stopped, as pairs of sender and
+    /// receiver.
     inherited_refreshes: BTreeSet<(ResourceId, ResourceId)>,
     /// Number of the newest graph.
     generation: u64,
@@ -119,8 +121,9 @@ impl Engine {
         }
     }
 
-    /// Takes over unhandled refreshes of an earlier engine, as pairs of sender and receiver. Each
-    /// refresh is delivered as soon as the graph has a notifying edge between its two resources.
+    /// Takes over the refreshes that were still pending when the previous agent stopped, as pairs
+    /// of sender and receiver. Each refresh is delivered as soon as the graph has a notifying edge
+    /// between its two resources.
     pub fn inherit_refreshes(&mut self, refreshes: Vec<(ResourceId, ResourceId)>) {
         self.inherited_refreshes.extend(refreshes);
     }
@@ -184,7 +187,7 @@ impl Engine {
         std::mem::take(&mut self.commands)
     }
 
-    /// Finds the slot of exactly this version of a resource.
+    /// Returns the index in `slots` of exactly this version of a resource.
     fn find(&mut self, vertex: &VertexId) -> Option<usize> {
         let at = self.position_near(&vertex.resource)?;
         (self.slots[at].id.generation == vertex.generation).then_some(at)
@@ -211,12 +214,12 @@ impl Engine {
         Some(&self.slots[at].vertex)
     }
 
-    /// Finds the slot of a resource.
+    /// Returns the index in `slots` of a resource.
     fn position(&self, id: &ResourceId) -> Option<usize> {
         self.slots.binary_search_by(|slot| slot.id.resource.cmp(id)).ok()
     }
 
-    /// Marks a slot for an update before the step ends.
+    /// Marks the vertex in slot `at`, so that its state is recomputed before the step ends.
     fn mark(&mut self, at: usize) {
         self.marked.insert((self.slots[at].rank, at));
     }
@@ -224,7 +227,7 @@ impl Engine {
     fn watching(&mut self, vertex: &VertexId, error: Option<String>) {
         let Some(at) = self.find(vertex) else { return };
         let slot = &mut self.slots[at];
-        // The old watch may have missed events.
+        // Run the vertex, since its resource may have changed while no watch was active.
         if error.is_none() {
             slot.add_reason();
         }
@@ -293,12 +296,13 @@ impl Engine {
     }
 
     fn start_ready(&mut self, now: Timestamp) {
-        // A start changes the state from pending to running. Successors wait in both cases, so no
-        // other slot becomes ready or stops being ready.
+        // Starting a run cannot change which other slots are ready. The vertex goes from pending to
+        // running, and its successors wait in both states.
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // `take` acquires the locks and leaves their queues in one step, so no slot can overtake.
+        // `take` acquires a slot's locks and removes the slot from their queues in one step, so no
+        // other slot can overtake it.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {
@@ -325,9 +329,9 @@ impl Engine {
         self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
-    /// Whether there is no work left: nothing is pending or running, and no vertex with a retry
-    /// limit waits for a retry. Blocked vertices, vertices that are retried forever and routine
-    /// checks do not count as work.
+    /// Whether there is no work left. No vertex may be pending or running, or be waiting for one of
+    /// a limited number of retries. Blocked vertices, unlimited retries and routine checks do not
+    /// count as work.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
         busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0

@@ -6,8 +6,8 @@ use super::{RunId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) id: RunId,
-    /// How many reasons to run the vertex had counted when this run started. A later reason needs
-    /// another run.
+    /// The vertex's count of reasons to run (`reasons`) when this run started. A reason that
+    /// arrives later needs another run.
     pub(super) covered_reasons: u64,
     /// When the run started, the successors had not yet been notified of an earlier change.
     pub(super) pending_change: bool,

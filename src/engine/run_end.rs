@@ -53,8 +53,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The triggering event cost no token, because the previous run seemed to have caused
-            // it. This run shows that it had another cause, so charge the token now.
+            // The event that triggered this run took no rate limit token, because the previous run
+            // seemed to have caused it. But this run changed something or failed, so the event had
+            // another cause. Take the token now.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -78,8 +79,9 @@ impl Engine {
         slot.refreshes.retain(|_, event| *event > ended.covered_reasons);
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
-        // The watch will report the changes of this run as an event, called an echo. Expect no echo
-        // with `poll`, which has no watch, or if an echo triggered this run.
+        // If this run changed something, the watch will report that change as an event, called an
+        // echo. No echo is expected if the resource is polled, since it then has no watch. None is
+        // expected either if this run was itself triggered by an echo.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));
@@ -103,7 +105,8 @@ impl Engine {
         slot.equal_failures = if same { slot.equal_failures.saturating_add(1) } else { 1 };
         slot.last = Some(Err(why));
         if ended.predecessor_changed {
-            // Run again: a predecessor was repaired during this run, perhaps too late to help.
+            // Run again. A predecessor changed or recovered during this run, so the cause of the
+            // failure may be gone.
             slot.add_reason();
         }
         if slot.awaits_token {

@@ -33,8 +33,8 @@ impl Engine {
             slot.trigger_recorded_event(now);
         }
         if slot.retries.next.take_if(|at| come(*at)).is_some() {
-            // A retry is not a new reason to run, so keep the retry count, which `add_reason`
-            // resets.
+            // `add_reason` resets the retry count. A retry must not do that, so restore the count
+            // afterwards.
             let used = slot.retries.used;
             slot.add_reason();
             slot.retries.used = used;

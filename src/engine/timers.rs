@@ -1,4 +1,4 @@
-//! Timers of the engine: one for each slot, and one for each run whose vertex left the graph.
+//! Timers of the engine: one for each vertex, and one for each run whose vertex left the graph.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Changes the timer of a slot.
+    /// Changes the timer of the vertex in a slot.
     pub(super) fn set_timer(
         &mut self,
         at: usize,
@@ -32,7 +32,8 @@ impl Timers {
         self.slots.extend(new.map(|new| (new, at)));
     }
 
-    /// Removes the timers of all slots. Needed when the slots are renumbered.
+    /// Removes the timers of all vertices. Timers refer to vertices by slot index, and a new graph
+    /// changes these indexes.
     pub(super) fn forget_slots(&mut self) {
         self.slots.clear();
     }
@@ -66,8 +67,8 @@ impl Timers {
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)
     }
 
-    /// Returns the earliest time among the timers and `other`, or `None` if a wake-up is already
-    /// requested for that time.
+    /// Returns the time of the next wake-up: the earliest of all timers and `other`. Returns `None`
+    /// if a wake-up is already requested for that time.
     pub(super) fn next_wake_up(&mut self, other: Option<Timestamp>) -> Option<Timestamp> {
         let slot = self.slots.first().map(|(due, _)| *due);
         let gone = self.removed_runs.first().map(|(due, _)| *due);

@@ -53,22 +53,23 @@ pub(super) struct VertexState {
     pub(super) phase: Phase,
     /// The vertex must wait, because an earlier version of its resource is still running.
     pub(super) awaits_old_run: bool,
-    /// Number of reasons to run so far. This is a counter, because a flag would lose a reason that
-    /// arrives during a run.
+    /// Number of reasons to run so far, such as watch events and refreshes. This is a counter,
+    /// because a flag would lose a reason that arrives during a run.
     pub(super) reasons: u64,
     /// The value of `reasons` when the last finished run started.
     pub(super) covered_reasons: u64,
-    /// Refreshes that no successful run has handled, by the resource that changed. Each entry holds
-    /// the value of `reasons` when the refresh arrived.
+    /// Refreshes that no successful run has handled yet. The key is the resource that sent the
+    /// refresh. The value is the count in `reasons` when the refresh arrived.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
     /// The token bucket that limits how often events trigger runs, if `limit` is set.
     pub(super) bucket: Option<Box<TokenBucket>>,
-    /// The rate limit is delaying an event. Never set while there is another reason to run.
+    /// The rate limit is delaying an event. This flag is never set while the vertex has another
+    /// reason to run.
     pub(super) awaits_token: bool,
-    /// The next event is probably an echo, which means that the last run caused it. An echo needs
-    /// no token.
+    /// The next event is probably an echo: the watch reporting the change that the last run made.
+    /// An echo takes no rate limit token.
     pub(super) expects_echo: bool,
     /// The next run was triggered by an echo.
     pub(super) next_from_echo: bool,
@@ -85,8 +86,8 @@ pub(super) struct VertexState {
     pub(super) counted_as_check: bool,
     /// This vertex is included in the engine's count of limited retries.
     pub(super) counted_as_retry: bool,
-    /// The vertex is new, or has failed or been blocked since its last successful run. The next
-    /// successful run triggers failed successors again.
+    /// True if the vertex is new, or has failed or been blocked since its last successful run. If
+    /// so, its failed successors run again after its next successful run.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.
@@ -104,7 +105,8 @@ pub(super) struct VertexState {
     failed_predecessors: usize,
     /// Number of unfinished predecessors that may refresh this vertex.
     unfinished_notifiers: usize,
-    /// The effect of this vertex that its successors have counted.
+    /// Whether this vertex lets its successors run, makes them wait or blocks them. The successors'
+    /// counts of predecessors are based on this value.
     pub(super) gate: SuccessorGate,
 }
 
@@ -174,7 +176,7 @@ impl VertexState {
         }
     }
 
-    /// Adds a refresh that an earlier engine did not handle.
+    /// Adds a refresh that was still pending when the previous agent stopped.
     pub(super) fn refresh(&mut self, from: ResourceId) {
         if self.reasons <= self.reasons_at_latest_run() {
             self.add_reason();
@@ -251,7 +253,8 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Postpone the event: only the run's result shows whether the run itself caused it.
+            // Postpone the event until the run has ended. The result then shows whether the run
+            // itself may have caused the event.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
@@ -337,14 +340,14 @@ impl VertexState {
         self.was_troubled |= state.successor_gate() == SuccessorGate::Blocked;
     }
 
-    /// Whether there is a change that the successors have not been notified of, including one that
-    /// the current run has taken over.
+    /// Whether the resource has changed and its successors have not been notified yet. While the
+    /// vertex runs, this flag is stored in the run.
     pub(super) fn has_pending_change(&self) -> bool {
         self.pending_change || matches!(&self.phase, Phase::Running(run) if run.pending_change)
     }
 
-    /// Whether a successful run notifies the successors: it changed something, or it passes on an
-    /// earlier change.
+    /// Whether the successors must be notified after a successful run. They must be if the run
+    /// changed something, or if they have not been notified of an earlier change yet.
     pub(super) fn counts_as_change(&self, run: &Run, outcome: &Outcome) -> bool {
         match outcome {
             _ if self.meta().noop => false,
@@ -363,8 +366,8 @@ impl VertexState {
         }
     }
 
-    /// Computes the effect on the successors. They also wait while this vertex may still be
-    /// refreshed, because they would otherwise run before it.
+    /// Computes whether the successors may run, have to wait or are blocked. They also wait while a
+    /// predecessor may still refresh this vertex. Otherwise, they could run before that refresh.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
         match self.state.successor_gate() {
             SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,

@@ -24,7 +24,7 @@ use crate::store::follow::{FollowEvent, follow};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause after a deploy could not be fetched or written.
 const RETRY: Duration = Duration::from_secs(1);
-/// The reason that a host reports for a deploy whose trial has failed.
+/// The reason that a host reports for a deploy that cut it off from its cluster.
 const CUT_OFF: &str = "the host lost its cluster after it applied the deploy; run `quorate deploy \
                        rollback`, or retry the deploy with --again";
 
@@ -34,7 +34,8 @@ pub(super) struct Follower {
     /// The graph that the agent runs.
     pub(super) in_force: watch::Receiver<InForce>,
     pub(super) activity: watch::Receiver<Activity>,
-    /// The deploy that the agent applies if it starts without the store.
+    /// The deploy that is saved in the state directory. The agent applies it if the store is
+    /// unreachable at the next start.
     pub(super) saved: watch::Sender<Option<RunningDeploy>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
@@ -44,19 +45,20 @@ pub(super) struct Follower {
 struct FollowerState {
     /// The deploys in the store, once they have been read.
     known: Option<Deploys>,
-    /// Whether an operator has accepted a store that lacks the running deploy.
+    /// Whether an operator has allowed the agent to use the store, although the running deploy is
+    /// missing from it.
     accepts: bool,
     running: Option<RunningDeploy>,
     /// The hashes of the running deploy's input files.
     inputs: BTreeSet<String>,
-    /// The deploys whose trials have failed.
+    /// The deploys that failed their trial: they cut this host off from its cluster.
     abandoned: Vec<RunningDeploy>,
     /// The last rollback that was reported to the agent.
     rolled_back: Option<u64>,
     /// The last deploy that was sent to the agent's loop. An inner `None` means that no deploy is
     /// meant for this host.
     sent: Option<Option<RunningDeploy>>,
-    /// The deploy that `loading` reads.
+    /// The deploy that the `loading` future is fetching.
     wanted: Option<RunningDeploy>,
     loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
     trial: Option<BoxFuture<'static, bool>>,
@@ -79,8 +81,8 @@ impl Follower {
         };
         while !self.events.is_closed() {
             tokio::select! {
-                // Handle graph changes first, so that the result of an old trial is never applied
-                // to another deploy.
+                // Check first whether the agent has switched to another deploy. Otherwise, the
+                // result of the old deploy's trial could be applied to the new deploy.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.accepts = true,
@@ -106,7 +108,8 @@ impl Follower {
         }
     }
 
-    /// Reports a rollback to the agent, but only after the deploy to return to has been sent.
+    /// Reports a rollback to the agent's loop. The report waits until the loop has been sent the
+    /// deploy that the rollback restores.
     async fn report_rollback(&self, state: &mut FollowerState) {
         let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
         if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
@@ -160,7 +163,8 @@ impl Follower {
         drop(self.events.send(DeployEvent::Prepared(Box::new(prepared))).await);
     }
 
-    /// Starts the trial of the deploy that the agent now runs, or saves it without a trial.
+    /// Starts the trial of the deploy that the agent now runs: a check that the host still reaches
+    /// its cluster. If the deploy needs no trial, saves it immediately.
     async fn graph_changed(&mut self, state: &mut FollowerState) {
         let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
             // The agent has rejected its first deploy. Fall back to the saved deploy now, so that
@@ -169,8 +173,9 @@ impl Follower {
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // Only a deploy that is newer than the saved deploy gets a trial. A first deploy has no
-        // predecessor to return to, and a failed trial must never undo a rollback.
+        // A deploy gets a trial only if it is newer than the saved deploy, because a failed trial
+        // returns to the saved deploy. For a first deploy, there is none to return to. After a
+        // rollback, a return would undo the rollback.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -202,9 +207,9 @@ impl Follower {
         };
         tracing::error!(id, "cluster lost after a deploy, returning to the previous deploy");
         state.abandoned.push(deploy.clone());
-        // The previous deploy may no longer compile. The agent then keeps the new deploy, which has
-        // to be saved when the store is back. If the return succeeds, `graph_changed` cancels this
-        // wait for the store.
+        // The return fails if the previous deploy no longer compiles. The agent then keeps the new
+        // deploy, so wait until the store answers again and save the new deploy then. If the return
+        // succeeds, `graph_changed` cancels this wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

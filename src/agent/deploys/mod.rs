@@ -73,7 +73,8 @@ pub(super) enum DeployEvent {
     Prepared(Box<Prepared>),
     /// The running deploy has been saved, so the agent can converge.
     Saved,
-    /// The deploy with this ID was rolled back. Any resulting `Prepared` event was sent earlier.
+    /// The deploy with this ID was rolled back. If this host has to switch to an older deploy, the
+    /// `Prepared` event for it has already been sent.
     RolledBack(Option<u64>),
 }
 
@@ -158,21 +159,22 @@ impl DeployFollower {
         }
     }
 
-    /// Whether the agent would apply this deploy after a restart without the store.
+    /// Whether this deploy is saved in the state directory, so that the agent can apply it after a
+    /// restart even if the store is unreachable.
     pub(super) fn has_saved(&self, running: Option<&RunningDeploy>) -> bool {
         self.saved.borrow().as_ref() == running
     }
 
     /// Reports whether all resources of the running deploy have run. The trial of a new deploy
-    /// cannot pass before they have run or a time limit is reached.
+    /// waits for this report, up to a time limit.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
         self.activity.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
     }
 
-    /// Records which deploy the agent tries, and returns its graph file. Returns `None` for a
-    /// fallback deploy that arrives after the agent has applied another deploy.
+    /// Records which deploy the agent is about to apply, and returns its graph file. Returns `None`
+    /// if the deploy is only a fallback and the agent has already applied another deploy.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,
@@ -197,7 +199,8 @@ impl DeployFollower {
                 self.rejected = rejected;
             }
             if self.is_undecided {
-                // Send even an unchanged value, so that the follower tries the saved deploy.
+                // Notify the follower task even if the value is unchanged, so that it falls back to
+                // the saved deploy.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

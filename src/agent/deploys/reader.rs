@@ -51,7 +51,8 @@ impl Reader {
         if stored.is_some() {
             return self.load(Some(deploy), stored).await;
         }
-        // The deploy is not on disk. If it has no record, it is not in the store either.
+        // The deploy is not on disk, so fetch it. That is possible only if the store still has the
+        // deploy's record.
         let record = record.ok_or_else(|| format!("deploy {} is gone", deploy.id))?;
         let fetched = super::fetch(&*self.store, &deploy, &record).await;
         match fetched.map_err(|error| error.to_string())? {

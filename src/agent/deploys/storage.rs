@@ -22,7 +22,8 @@ const FOLDER: &str = "deploy";
 const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
-/// How many abandoned deploys a host remembers. The store keeps the same number of deploys.
+/// How many abandoned deploys a host remembers. A host abandons a deploy that cuts it off from its
+/// cluster. The number equals the number of deploys that the store keeps.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;
@@ -49,7 +50,7 @@ struct Running {
     v: u32,
     running: Option<Stored>,
     before: Option<Stored>,
-    /// The deploys after which this host lost its cluster, the newest first.
+    /// The deploys that cut this host off from its cluster, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     abandoned: Vec<RunningDeploy>,
 }
@@ -59,12 +60,12 @@ impl Storage {
         Storage { folder: state_dir.join(FOLDER), writing: Arc::default() }
     }
 
-    /// The deploy that the last run of the agent applied.
+    /// The deploy that the agent applied last, even if that was before a restart.
     pub(super) fn running(&self) -> Option<RunningDeploy> {
         self.read().running.map(|one| one.deploy)
     }
 
-    /// The deploys after which this host lost its cluster.
+    /// The deploys that cut this host off from its cluster.
     pub(super) fn abandoned(&self) -> Vec<RunningDeploy> {
         self.read().abandoned
     }
@@ -107,8 +108,8 @@ impl Storage {
         Directory::decode(data).ok().filter(|one| one.sha256() == deploy.sha256)
     }
 
-    /// Writes the data of a deploy. To apply the deploy sooner, the fsync is left to
-    /// [`Storage::record`].
+    /// Writes the data of a deploy, without an fsync, so that the agent can apply the deploy
+    /// sooner. [`Storage::record`] calls fsync later.
     pub(super) fn save(&self, id: u64, directory: &Directory) -> io::Result<()> {
         let _writing = self.lock();
         self.create(&self.folder)?;
@@ -153,8 +154,9 @@ impl Storage {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the deploy that the agent runs now. With `clean`, only the files of this deploy and
-    /// of the previous one stay. Do not pass `clean` while a newer deploy is being written.
+    /// Records the deploy that the agent runs now. If `clean` is true, removes the files of all
+    /// deploys except this one and the previous one. `clean` must be false while a newer deploy is
+    /// being written.
     pub(super) fn record(
         &self,
         deploy: Option<&RunningDeploy>,

@@ -2,8 +2,8 @@
 //!
 //! A directory with `purge` removes everything that the graph does not name. If the state directory
 //! is lost or `--collect` is omitted, the graph may lack the resources of other hosts. The files
-//! collected earlier then look unmanaged. So a purge keeps the files that it found on its first run
-//! until this host collects exports again.
+//! collected earlier then look unmanaged. To protect them, a purge keeps all files that existed at
+//! its first run. This protection ends when the host collects exports again.
 
 use std::path::Path;
 
@@ -30,7 +30,8 @@ pub(crate) struct CollectedBefore {
 }
 
 impl CollectedBefore {
-    /// Reads the record of earlier runs. `rules` says whether this run has `--collect`.
+    /// Reads the record that earlier agents left in the state directory. `rules` says whether this
+    /// agent was started with `--collect`.
     pub(crate) fn recall(state_dir: &Path, rules: bool) -> Self {
         let found = std::fs::read_to_string(state_dir.join(FILE)).unwrap_or_default();
         let says = |wanted: &str| found.lines().any(|line| line == wanted);
@@ -42,16 +43,16 @@ impl CollectedBefore {
         lines.iter().filter(|(said, _)| *said).map(|(_, line)| format!("{line}\n")).collect()
     }
 
-    /// Whether files that the graph does not name are certainly unmanaged, and not collected files
-    /// whose exports are missing.
+    /// Whether a file that is not in the graph is certainly unmanaged. The answer is false if the
+    /// file could have been collected earlier, from an export that is now missing.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)
     }
 }
 
-/// Updates the record when this host first collects from another host or with `--collect`. With
-/// `noop`, nothing is written to the state directory.
+/// Updates the record when this host first collects an export of another host, or first collects an
+/// export while `--collect` is set. With `noop`, nothing is written to the state directory.
 pub(in crate::agent) async fn note(
     before: &mut CollectedBefore,
     collected: &[Collected],

@@ -10,8 +10,8 @@ use crate::exchange::ExportTopic;
 use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
-/// After a start or with a new program, a host needs up to this time to receive its own exports,
-/// and to learn which hosts are authenticated.
+/// How long a host expects more exports after it has started or loaded a new program. It needs this
+/// time to read its own exports back from the store, and to learn which hosts are authenticated.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// How complete the exports were when the graph was made.
@@ -32,7 +32,7 @@ pub(in crate::agent) struct Completeness {
 }
 
 impl Completeness {
-    /// Updates the state of the store, and the time until which more exports may arrive.
+    /// Records whether the store is available, and computes until when more exports may arrive.
     pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
         let live = view.state == StoreState::Live;
         if live && !self.is_live {
@@ -45,7 +45,7 @@ impl Completeness {
     }
 
     /// Whether all exports that the rules could match were read at least once. The answer stays
-    /// true while a host rewrites its exports.
+    /// true even while an exporting host is in the middle of updating its exports.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -22,7 +22,8 @@ pub(super) struct DesiredState {
     pub(super) planner: Planner,
     /// Messages that explain why the collect rules do not apply certain exports.
     pub(super) messages: Vec<String>,
-    /// The saved list of resources that the next agent run must remove if no host exports them.
+    /// Collected resources that must be removed after a restart if no host exports them by then.
+    /// This is a copy of the list in the state directory.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the store when the exports were read.
     pub(super) store_state: StoreState,

@@ -1,6 +1,6 @@
 //! Stores pending removals in the state directory. These are the resources collected by rules with
 //! `gone: remove`. After a restart, the agent must remove them if no host exports them by then. The
-//! file does not exist if the store is only in memory. A run with `noop` does not write it.
+//! file does not exist if the store is only in memory. An agent with `--noop` does not write it.
 
 use std::path::Path;
 

@@ -27,8 +27,8 @@ use crate::state_file::{Survives, write_from_task};
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// The pause after a write lasts this many times as long as the write, within the limits of
-/// `PAUSE`. Writes are expensive, because each one replaces the whole file.
+/// The pause after a write is the duration of that write multiplied by this factor, within the
+/// limits of `PAUSE`. Writes are expensive, because each one replaces the whole file.
 const PAUSE_FACTOR: u32 = 4000;
 
 #[derive(Serialize, Deserialize)]
@@ -37,7 +37,7 @@ struct CacheFile {
     store: Option<u64>,
     revision: i64,
     since: u64,
-    /// The topics (channel and kind) whose exports are all included.
+    /// The topics (channel and kind) for which the file has all exports.
     #[serde(default)]
     slots: Vec<(String, String)>,
     exports: Vec<CachedExport>,

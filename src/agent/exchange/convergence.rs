@@ -1,7 +1,7 @@
 //! Reads the convergence records, in which hosts report whether they have converged.
 //!
-//! The records are read on request only. Every host writes one after each change, so following them
-//! would cause a number of events that grows with the square of the number of hosts.
+//! The records are read on request only. Every host writes its record after each change. If all N
+//! hosts watched these records, each change would cause N × N events.
 
 use std::collections::BTreeMap;
 

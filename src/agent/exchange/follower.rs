@@ -2,8 +2,8 @@
 //!
 //! The follower watches the presence keys of all hosts, the topics (channel and kind) that this
 //! host's rules need, and this host's own records. It sends the first view after the initial read.
-//! It keeps the last view while the store is unavailable. It also does so if the store's revision
-//! is lower than expected, since the store may have been replaced.
+//! It keeps the last view while the store is unavailable. It also keeps that view if the store's
+//! revision is lower than expected, since the store may have been replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::store::{Change, LeaseId, Store};
 /// The capacity of the shared message queue. Each followed prefix also has its own queue.
 const QUEUE: usize = 16;
 
-/// How long to wait for the missing exports of a host that is gone. The wait is limited, because no
-/// other host will write them.
+/// How long to wait for the remaining exports of a host that went offline while it was publishing.
+/// The wait is limited, because no other host will write these exports.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// This host's records in the store, for the publisher.
@@ -39,19 +39,21 @@ pub(super) struct OwnRecords {
     pub(super) current: bool,
     /// How often the connection to the store was lost.
     pub(super) losses: u64,
-    /// The latest known revision of the publisher records.
+    /// The latest known revision of the publisher records. A publisher record summarizes all
+    /// exports of one host.
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
     /// The topics in which this host's records are known, with the latest revision of each topic.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
-    /// Whether the records match the summary in the publisher record.
+    /// Whether this host's export records match the summary in its publisher record.
     pub(super) whole: bool,
-    /// The records and the publisher record.
+    /// This host's export records and its publisher record.
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// The leases of exports that outlive the presence, by duration in seconds.
+    /// The leases of exports that stay published after this host goes offline. The key is the
+    /// lease's duration in seconds.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
@@ -77,9 +79,9 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// The known version of the store when the request was sent. If the answer is older than this
-    /// version, the store may have been replaced. Do not compare with the latest known version,
-    /// because parallel reads can finish in any order.
+    /// The newest version of the store that was known when this prefix was requested. If the answer
+    /// has an older version, the store may have been replaced. A version that was learned after the
+    /// request cannot be used for this check, because parallel reads can finish in any order.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -128,7 +130,8 @@ pub(super) struct Follower {
     /// Why the store is not trusted now.
     doubt: Option<String>,
     fetching: Fetching,
-    /// Hosts that went away before they finished publishing, with the time when this was noticed.
+    /// Hosts that went offline before they finished publishing, with the time when the follower
+    /// noticed it.
     incomplete: BTreeMap<HostName, Instant>,
     /// Whether the roster has changed since the last view.
     outdated: bool,
@@ -302,8 +305,8 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // A lost or restored connection also affects the state of this host's records, even if the
-        // message is about other hosts.
+        // Remember whether the store was answering. If the connection was lost or restored,
+        // `OwnRecords` must be updated, even for a message about other hosts.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -379,7 +382,8 @@ impl Follower {
         }
     }
 
-    /// Accepts incomplete exports of hosts that are gone, since nobody will complete them.
+    /// Stops waiting for hosts that went offline while they were publishing, and uses the exports
+    /// that they did write.
     fn accept_incomplete(&mut self) {
         let over = |since: &Instant| *since + PATIENCE <= Instant::now();
         let all: Vec<HostName> = self

@@ -22,7 +22,7 @@ pub(in crate::agent) struct Exchange {
     pub(in crate::agent) tasks: ExchangeTasks,
     /// The latest site data: host labels, decommissioned hosts and the policy.
     sites: watch::Receiver<Arc<Site>>,
-    /// The site data that the running graph was made from.
+    /// The labels, decommissioned hosts and policy that the running graph was made from.
     pub(in crate::agent) site: Arc<Site>,
     /// This host, with its labels.
     pub(in crate::agent) me: ThisHost,
@@ -72,7 +72,8 @@ impl Exchange {
     }
 
     /// If the program has templates, waits up to `patience` for the labels of this host. Returns
-    /// true if the labels are now known and still have to be applied.
+    /// true if it has templates and the labels are known in time. The caller must then apply the
+    /// labels.
     pub(in crate::agent) async fn knows_site_within(
         &mut self,
         program: &Program,
@@ -92,7 +93,7 @@ impl Exchange {
         relabelled
     }
 
-    /// Whether all site data that this program depends on is known.
+    /// Whether the host labels and the policy have been read, or this program does not need them.
     pub(in crate::agent) fn knows_site_for(&self, program: &Program) -> bool {
         self.site.complete || !depends_on_labels(program)
     }
@@ -121,8 +122,8 @@ impl Exchange {
         });
     }
 
-    /// Publishes these exports. If `had_its_turn` returns false for a resource, its export waits
-    /// until the resource is passed to [`Exchange::turns_came`].
+    /// Publishes these exports. `had_its_turn` says whether a resource has started to run. If it
+    /// has not, its export is delayed until the resource is passed to [`Exchange::turns_came`].
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,
@@ -136,7 +137,8 @@ impl Exchange {
             one.awaits = one.awaits.take().filter(|id| !had_its_turn(id));
             self.awaited.extend(one.awaits.clone().map(|id| (id, at)));
         }
-        // Wait for the site data, so that a forbidden export never reaches the store.
+        // Publish nothing until the export policy has been read, so that a forbidden export never
+        // reaches the store.
         let own = self.site.complete.then_some(own);
         self.tasks.publish.send_if_modified(|before| {
             let differs = *before != own;
@@ -150,7 +152,8 @@ impl Exchange {
         self.awaited.len()
     }
 
-    /// Drops the waiting exports of the current list, which is about to be replaced.
+    /// Forgets the exports that wait for their resource to run. Call this before the list of
+    /// exports is replaced.
     pub(in crate::agent) fn forget_awaited(&mut self) {
         self.awaited.clear();
     }
@@ -189,7 +192,8 @@ impl Exchange {
         wanted.is_some_and(|slots| slots.is_subset(&view.slots)) && !view.partial
     }
 
-    /// Whether this view contains this host's own exports in the topics that the host follows.
+    /// Whether this host has read its own exports back from the store, so that they are in `view`.
+    /// Only the topics that the host follows are checked.
     pub(in crate::agent) fn hears_itself(&self, view: &ExportsView, program: &Program) -> bool {
         if self.noop {
             return true;
@@ -206,9 +210,9 @@ impl Exchange {
         expected.all(|one| there.contains(&(&one.channel, &one.kind, &one.name)))
     }
 
-    /// Whether the store has all exports of this host, and the host has read back the exports that
-    /// its own collect rules could match. An export that cannot be published is logged and not
-    /// waited for.
+    /// Whether the store has all exports of this host. Exports that the host's own collect rules
+    /// could match must also have been read back. If an export cannot be published, the agent logs
+    /// the error and does not wait for that export.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

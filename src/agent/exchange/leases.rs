@@ -12,8 +12,9 @@ use crate::exchange::records::keys;
 use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
-/// The longest time between two refreshes of a lease. A lease counts from its last refresh, so
-/// exports can expire early by up to this time.
+/// The longest time between two refreshes of a lease. A lease's duration counts from its last
+/// refresh, not from the moment when the host stops. Exports can therefore expire up to this much
+/// too early.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.

@@ -73,9 +73,9 @@ pub struct ExportsView {
     pub revision: i64,
     /// All published exports in the topics that this host follows, sorted by address.
     pub exports: Exports,
-    /// All hosts that are present, sorted by name.
+    /// All hosts that are online, sorted by name.
     pub hosts: Arc<Vec<HostName>>,
-    /// The topics (channel and kind) whose exports are all included.
+    /// The topics (channel and kind) for which this view has all exports.
     pub slots: BTreeSet<ExportTopic>,
     /// A digest of all exports. It is equal on hosts that have seen the same exports, even if they
     /// follow different topics.
@@ -86,7 +86,7 @@ pub struct ExportsView {
     pub doubt: Option<String>,
     /// Whether the agent has read the store since its start.
     pub known: bool,
-    /// A host that is present has not finished publishing, or some of its data is still being
+    /// True if an online host has not finished publishing, or if some of its data is still being
     /// fetched.
     pub partial: bool,
 }
@@ -113,7 +113,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many stored exports are older versions, because their resource has not run yet.
+    /// How many exports in the store are outdated, because the new version is published only when
+    /// its resource runs.
     pub stays: usize,
     /// Problems such as `XE05 …`, or the changes that `--noop` prevents.
     pub messages: Vec<String>,
@@ -160,10 +161,14 @@ pub struct ExchangeTasks {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Starts the exchange of `host` over `store`. `state_dir` holds the cached exports and the agent's
-/// identity. With this identity, an agent that restarts within 60 s keeps its presence. With
-/// `noop`, nothing is written. `granted` includes the revision at which etcd authentication was
-/// enabled. The publisher rewrites its records from before that revision.
+/// Starts the tasks that publish the exports of `host` to `store` and follow the exports of all
+/// hosts. With `noop`, nothing is written.
+///
+/// `state_dir` holds the cached exports and the agent's identity. The identity lets an agent that
+/// restarts within 60 s keep its presence record, so that its host stays listed as online.
+///
+/// `granted` includes the revision at which etcd authentication was enabled. The publisher rewrites
+/// any of its records that are older than this revision.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,
@@ -237,8 +242,9 @@ pub fn start(
 }
 
 impl ExchangeTasks {
-    /// Stops the tasks. Presence and exports expire with their leases, so that a quick restart
-    /// changes nothing. With `withdraw`, they are removed immediately.
+    /// Stops the tasks. The host's presence record and exports stay in the store until their leases
+    /// expire, so that a quick restart does not affect other hosts. With `withdraw`, they are
+    /// removed immediately.
     pub async fn stop(mut self, withdraw: bool) {
         self.withdraw.store(withdraw, Ordering::Release);
         self.cancel.cancel();

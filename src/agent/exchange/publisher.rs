@@ -1,4 +1,5 @@
-//! Keeps this host's presence and exports in the store up to date.
+//! Keeps this host's exports and its presence record up to date in the store. The presence record
+//! shows other hosts that this host is online.
 //!
 //! The publisher compares the store with the desired exports, makes one change, and waits until the
 //! watch reports that change. This loop also repairs keys that other clients have changed.
@@ -42,8 +43,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// If the host is busy for less than this time, its convergence record does not change.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
-/// The time limit for a call to the store. If a call times out but succeeds, the follower still
-/// reports its effect.
+/// The time limit for a call to the store. A write that times out may still succeed. The publisher
+/// then learns of it through the follower's watch.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct Publisher {
@@ -63,7 +64,7 @@ pub(super) struct Publisher {
 struct PublisherState {
     /// The store's ID and revision when this host's records were read last.
     seen: (Option<u64>, i64),
-    /// The lease of this host's presence.
+    /// The lease of this host's presence record.
     lease: Option<LeaseId>,
     /// The session of this process, once it has one.
     session: Option<String>,
@@ -79,7 +80,7 @@ struct PublisherState {
     lifetimes: Leases,
     /// The store matches the wanted exports, and neither has changed since.
     clean: bool,
-    /// The last record about this host's convergence, with its lease and time.
+    /// The last convergence record that this host wrote, with its lease and the time of the write.
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
     /// The revision of the last convergence record.
     convergence_written: i64,
@@ -87,8 +88,8 @@ struct PublisherState {
     converged_deploy: Option<u64>,
     /// When exports were last written, or were last waiting to be sealed.
     exported_at: Option<Instant>,
-    /// The value of `OwnRecords::losses` when the convergence record was last confirmed in the
-    /// store.
+    /// How often the connection to the store had been lost (`OwnRecords::losses`) when the
+    /// convergence record was last checked. A higher count means that it must be checked again.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
@@ -250,7 +251,7 @@ impl Publisher {
         }
     }
 
-    /// Writes the wanted exports while this host is present.
+    /// Writes the wanted exports. This agent must already own the host's presence record.
     async fn publish(
         &self,
         state: &mut PublisherState,
@@ -390,8 +391,8 @@ impl Publisher {
         Ok(state.refresh)
     }
 
-    /// Writes this host's presence and its exports together, so that other hosts never see outdated
-    /// exports from before a restart.
+    /// Writes this host's presence record together with its exports. Otherwise, other hosts could
+    /// see the host come online with the outdated exports from before its restart.
     async fn claim(
         &self,
         state: &mut PublisherState,
@@ -418,7 +419,8 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // The previous agent is gone, so continue from the revision in the store.
+        // No earlier agent of this host is still writing, so treat the revision in the store as
+        // this agent's last write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the two calls. The next step gets a new one.
@@ -456,7 +458,7 @@ impl Publisher {
         Ok(plan(&self.host, &own, wanted, &session))
     }
 
-    /// Refreshes the leases of exports that outlive this host's presence.
+    /// Refreshes the leases of exports that stay published after this host goes offline.
     async fn keep_lifetimes(
         &self,
         state: &mut PublisherState,
@@ -494,7 +496,8 @@ impl Publisher {
         self.store.leases_expire().then(|| Instant::now() + REFRESH)
     }
 
-    /// Writes a plan if `guard` holds. The last transaction includes `presence`.
+    /// Writes the transactions of a plan, each on the condition `guard`. If `presence` is given,
+    /// the last transaction also writes this host's presence record.
     async fn commit(
         &self,
         state: &mut PublisherState,
@@ -519,7 +522,8 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // Skip the cleanup when writing the presence key: after that write, `guard` fails.
+        // Skip the cleanup if this commit writes the presence key. `guard` compares that key, so
+        // any later transaction would fail.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());
@@ -540,8 +544,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Reports how many exports are in the store, and how many of those are older versions whose
-    /// resource has not run yet.
+    /// Reports how many exports are in the store, and how many of them are outdated. An export
+    /// stays outdated until its resource runs.
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
         self.update_view(PublishView { exports, stays, messages, retrying: false });
     }

@@ -1,5 +1,6 @@
-//! Seals this host's exports, and publishes the host's public key. Exports are sealed again if a
-//! key changes. Nothing is sealed before the keys of all hosts have been read.
+//! Seals this host's exports (encrypts them for selected hosts), and publishes the host's public
+//! key. Exports are sealed again if a key changes. Nothing is sealed before the keys of all hosts
+//! have been read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,12 +54,13 @@ impl Sealer {
         }
     }
 
-    /// Whether the last exports included sealed ones.
+    /// Whether any export had to be sealed in the last call of `seal`.
     pub(super) fn seals(&self) -> bool {
         self.last.is_some()
     }
 
-    /// Whether the last exports may have to be sealed again.
+    /// Whether a public key has changed since the exports were sealed, so that they may have to be
+    /// sealed again.
     pub(super) fn must_reseal(&self) -> bool {
         self.seals() && self.keys.has_changed().unwrap_or(false)
     }
@@ -89,8 +91,8 @@ impl Sealer {
         Some(made)
     }
 
-    /// Returns the operation that publishes the key, and when to check again. Returns nothing if
-    /// the store has the key.
+    /// Returns the operation that publishes this host's public key, and the time of the next check.
+    /// Both are `None` if the store already has the key.
     pub(super) fn publish_key(&mut self, since: Option<i64>) -> (Option<Op>, Option<Instant>) {
         let (Some(keys), Some(key)) = (self.keys.borrow().own.clone(), &self.key) else {
             return (None, None);

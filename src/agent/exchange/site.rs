@@ -24,16 +24,18 @@ use crate::store::follow::{FollowEvent, follow};
 use crate::store::read_only::ReadOnlyStore;
 use crate::store::{Change, Entry, PREFIX, Store};
 
-/// The file in the state directory that caches the site data.
+/// The file in the state directory that caches host labels, decommissioned hosts and the policy.
 const FILE: &str = "site.json";
 /// The pause before the next check of etcd authentication, if the last check failed.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
 /// The pause after a change to hosts or to the policy, to combine several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
-/// Follows the site data while the receiver exists, starting with the cached data. `cluster` checks
-/// whether etcd authentication is enabled. The store also has a record that says so, but any client
-/// could have written that record.
+/// Follows host labels, decommissioned hosts and the policy until the returned receiver is dropped.
+/// The first value comes from the cache file, if there is one.
+///
+/// `cluster` is used to ask etcd whether authentication is enabled. A record in the store gives the
+/// same information, but it is not trusted, because any client could have written it.
 pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,
@@ -100,7 +102,8 @@ pub(crate) fn start(
     granted
 }
 
-/// Reads the cached site data, so that the agent can start without the store.
+/// Reads the cached labels, decommissioned hosts and policy, so that the agent can start without
+/// the store.
 async fn read_file(file: Option<&Path>) -> SiteRecords {
     let Some(file) = file else { return SiteRecords::default() };
     match tokio::fs::read(file).await {
@@ -109,7 +112,7 @@ async fn read_file(file: Option<&Path>) -> SiteRecords {
     }
 }
 
-/// Caches the site data for the next start of the agent.
+/// Caches the labels, decommissioned hosts and policy for the next start of the agent.
 async fn write_file(file: Option<&Path>, known: &SiteRecords) {
     let (Some(file), Some(bytes)) = (file, known.keep()) else { return };
     let written = write_from_task(file, bytes, Survives::Restart);
@@ -181,7 +184,7 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     });
 }
 
-/// Whether a host's labels affect which resources and rules it gets, or their content.
+/// Whether the program uses host labels, either in a `hosts` selector or through a template.
 pub(crate) fn depends_on_labels(program: &Program) -> bool {
     let by_label = |hosts: &HostSelector| matches!(hosts, HostSelector::Labels(_));
     let rule = |one: &CollectRule| match one {

@@ -19,7 +19,7 @@ use crate::spec::{CollectRule, Fields, HostSelector, Value};
 use crate::store::memory::MemoryStore;
 use crate::store::{Committed, LeaseId, Op, Snapshot, StoreError, Txn, WatchReceiver};
 
-/// The time limit for waits. It is longer than the lease of a presence.
+/// The time limit for waits. It is longer than the lease of a host's presence record.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A store that can become unavailable for all its users.
@@ -723,7 +723,7 @@ async fn forged_record_with_too_much_data_is_not_fetched() {
         };
         view.exports.iter().any(broken)
     };
-    // An unreadable record is ignored unless its host is present, so write a presence key too.
+    // An unreadable record is ignored unless its host is online, so write a presence key too.
     let lives = Op::Put {
         key: keys::presence(&host("evil")),
         value: crate::exchange::records::host::Presence::new("i", "s").encode(),

@@ -1,8 +1,8 @@
 //! Implements `--durable`: the agent does not report convergence before all changes are on the
 //! disks.
 //!
-//! The agent calls syncfs(2) once for each file system, on a separate thread. Changes during a call
-//! need another call.
+//! The agent calls syncfs(2) once for each file system, on a separate thread. If a resource changes
+//! something during that call, the agent calls syncfs again.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -41,9 +41,10 @@ struct Unsynced {
 }
 
 impl Unsynced {
-    /// Records the end of a run. Its directory needs a sync if the run changed something or failed,
-    /// since a failed run may also have written. Before the first sync, the directory of an
-    /// unchanged resource needs one too, since the previous agent may have left unsynced data.
+    /// Records the end of a run. The resource's directory needs a sync if the run changed
+    /// something. It also needs one if the run failed, since a failed run may have written data.
+    /// Until the first sync, every run counts, since the previous agent may have left unsynced
+    /// data.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
@@ -81,7 +82,7 @@ impl Unsynced {
 }
 
 impl DiskSync {
-    /// Returns `None` without `--durable`, and with `--noop`.
+    /// Creates the tracker. Returns `None` if `--durable` is not set, or if `--noop` is set.
     pub(crate) fn new(settings: &Settings) -> Option<Self> {
         (settings.durable && !settings.noop).then(DiskSync::default)
     }
@@ -156,7 +157,8 @@ fn sync(folders: &BTreeSet<PathBuf>) -> Synced {
     Ok(())
 }
 
-/// Opens a directory, or its nearest existing ancestor, since removals must be synced as well.
+/// Opens a directory. If it was removed, opens its nearest existing ancestor, so that the removal
+/// is synced too.
 fn nearest(folder: &Path) -> nix::Result<std::os::fd::OwnedFd> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let mut opened = folder.ancestors().map(|at| open(at, flags, Mode::empty()));

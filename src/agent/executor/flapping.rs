@@ -11,7 +11,8 @@ use tokio::time::{Duration, Instant};
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
-/// Runs that follow a change within this time count as a conflict.
+/// If a resource runs again within this time after it changed something, the run counts as part of
+/// a conflict.
 const SOON: Duration = Duration::from_millis(200);
 /// Number of runs in a conflict that start without a delay. The number is high, so that a person
 /// who deletes a file repeatedly still gets immediate repairs.
@@ -20,7 +21,7 @@ const FREE: u32 = 200;
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
-/// Maximum time between two repairs of the same conflict.
+/// Two repairs belong to the same conflict if they are less than this time apart.
 const AGAIN: Duration = Duration::from_secs(60);
 /// Number of consecutive repairs after which the conflict is reported.
 const REPORT_AFTER: u32 = 10;
@@ -44,8 +45,8 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Time after which the count restarts. The time is longer after a repair, because the other
-    /// side may be an agent that also delays its runs.
+    /// How long the resource must stay idle before `soon` is reset. The time is longer after a
+    /// repair, because the conflict may be with another agent that also delays its runs.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -67,7 +68,7 @@ impl Flapping {
     pub(crate) fn delay(&mut self, resource: &ResourceId, now: Instant) -> Duration {
         let Some(one) = self.0.get_mut(resource) else { return Duration::ZERO };
         one.soon = if now - one.ended < one.memory() { one.soon.saturating_add(1) } else { 0 };
-        // A reported conflict needs no second warning.
+        // Warn only if the conflict has not been reported already.
         if one.soon == FREE + 1 && one.back < REPORT_AFTER {
             tracing::warn!(%resource, "resource keeps changing, delaying its runs");
         }
@@ -79,7 +80,8 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // Keep the entry, since the resource's own change may have triggered this run.
+            // This run changed nothing, but do not forget the conflict. The previous run's own
+            // change may have triggered this run.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

@@ -22,8 +22,9 @@ pub(crate) struct ResultChange {
 }
 
 impl LoggedResults {
-    /// Records the result of a run. `refreshed` is true if another resource triggered the run. A
-    /// refresh would have an effect each time, so its result counts as new.
+    /// Records the result of a run. `refreshed` is true if another resource triggered the run.
+    /// Every refresh would make its change again, so the change is logged even if its text is the
+    /// same as before.
     pub(crate) fn record(
         &mut self,
         vertex: &VertexId,
@@ -37,8 +38,8 @@ impl LoggedResults {
         let Some((generation, before)) = before else {
             return ResultChange { new: true, works_again: false };
         };
-        // After an edit of the resource, a pending change is logged again, but the same error is
-        // not.
+        // If the resource was edited, log again what it would change. Never log the same error
+        // twice in a row.
         let same = result.is_err() || (generation == vertex.generation && !refreshed);
         ResultChange {
             new: !(same && before == *result),
@@ -82,7 +83,7 @@ mod tests {
             (1, false, "would get content", (true, false)),
             (1, false, "right", (true, false)),
             (1, false, "would get content", (true, false)),
-            // After an edit or a refresh, the same text means another change.
+            // After an edit or a refresh, the change is logged again, even with the same text.
             (2, false, "would get content", (true, false)),
             (2, true, "would get content", (true, false)),
             (2, false, "would get content", (false, false)),

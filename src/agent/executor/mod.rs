@@ -101,7 +101,7 @@ pub(super) struct RunSurroundings {
     pub(super) store: Arc<dyn Store>,
     /// The graph includes everything that this host collects from others.
     pub(super) is_graph_whole: bool,
-    /// Whether a purge may assume that a path which the graph does not name is unmanaged.
+    /// Whether a directory with `purge` may treat every path that is not in the graph as unmanaged.
     pub(super) is_graph_sure: bool,
 }
 
@@ -348,7 +348,8 @@ impl Executor {
         }
         if Watches::is_source(touched.id) {
             self.watches.take_source_event(touched.id, touched.error, Instant::now());
-            // Watch the link targets before the file is read, so that no change is missed.
+            // Watch the targets of symbolic links before the graph file is read, so that no change
+            // is missed.
             self.watches.follow_links().await;
             self.news.is_graph_file_touched = true;
             return;
@@ -406,8 +407,8 @@ impl Executor {
         }
     }
 
-    /// Sets the watches of these vertices in batches. Runs start only afterwards, which saves 9 MiB
-    /// for ten thousand files.
+    /// Sets the watches of these vertices in batches. No run starts until all watches are set. With
+    /// ten thousand files, this order saves 9 MiB of memory.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -471,8 +472,9 @@ impl Executor {
         None
     }
 
-    /// Starts a run with the values that it receives. Returns an event for the engine if the
-    /// received values are invalid, or if they break or repair the resource's watch.
+    /// Starts a run with the values that its resource receives from other resources. Returns an
+    /// event for the engine if these values are invalid. The values can also change the resource's
+    /// watch, and an event is returned if that watch fails or recovers.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;

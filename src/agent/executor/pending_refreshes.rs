@@ -1,5 +1,5 @@
-//! Keeps refreshes that no resource had acted on when the agent stopped, and delivers them after
-//! the next start. For example, a service is still reloaded if its file was changed just before the
+//! Saves the refreshes that are still pending when the agent stops, and delivers them after the
+//! next start. For example, a service is still reloaded if its file was changed just before the
 //! stop.
 //!
 //! A refresh is delivered only once. Otherwise, a refresh that reboots the machine would do so for
@@ -14,7 +14,8 @@ use crate::state_file::{Survives, write_from_task};
 /// The file in the state directory that holds the pending refreshes.
 const FILE: &str = "refreshes.json";
 
-/// Kind and name of the changed resource, then kind and name of the resource to refresh.
+/// One pending refresh: the kind and name of the changed resource, then the kind and name of the
+/// resource to refresh.
 type Line = [String; 4];
 
 /// Reads the refreshes that were saved at the last stop, and deletes their file.

@@ -49,8 +49,8 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // Find the watches that are set now. After a rejected value they are unknown, so they will
-        // be set again.
+        // Find the resource's current watches, to compare them with the new ones. If the previous
+        // values were rejected, the current watches are unknown and will be set again.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();
@@ -62,8 +62,8 @@ impl ReceivedValues {
         found
     }
 
-    /// Records the values that a run sent and withheld. Returns true if a value is newly withheld,
-    /// or if the reason for withholding it has changed.
+    /// Records which values a run sent, and which it could not send. Returns true if there is a new
+    /// failure to send a value, or a new reason for a known failure.
     pub(crate) fn record_sent(
         &mut self,
         from: &ResourceId,

@@ -98,8 +98,8 @@ impl Executor {
     }
 }
 
-/// The result of a run that never began, and whether to log it as a failure. A timeout is a
-/// failure. A stop or a removal from the graph is not.
+/// The result of a run that never began, and whether to log it as a failure. It is a failure if the
+/// run timed out, but not if the agent is stopping or the resource left the graph.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {
     match late {
         Some(limit) => (Err(engine::timeout_message(limit)), true),

@@ -10,8 +10,9 @@ use std::thread;
 use crate::graph::{PathOf, Program};
 use crate::yaml::{self, Part, Piece, Seams};
 
-/// The size of a piece. Larger pieces cost memory, since a parsed piece needs ten times the size of
-/// its text. With smaller pieces, the overhead exceeds the time saved.
+/// The size of the pieces into which the text is split. Larger pieces cost memory, since a parsed
+/// piece needs ten times the size of its text. With smaller pieces, the overhead exceeds the time
+/// saved.
 const PIECE_BYTES: usize = 16 << 10;
 
 /// The maximum number of threads.

@@ -279,8 +279,8 @@ pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic
     (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)
 }
 
-/// Like [`check`], but `path_of` resolves the input files. If missing input files are the only
-/// mistakes, still returns the program, so that the caller can check it further.
+/// Like [`check`], but `path_of` resolves the input files. If the only mistakes are missing input
+/// files, the program is returned too, so that the caller can check it further.
 pub(crate) fn check_with(text: &str, path_of: PathOf<'_>) -> (Option<Program>, Vec<Diagnostic>) {
     let (mut program, mut findings) = yaml::parse(text);
     let resources = program.iter_mut().flat_map(|one| &mut one.resources);
@@ -364,7 +364,8 @@ pub(crate) fn text(path: &Path, bytes: Vec<u8>) -> Result<String, String> {
     })
 }
 
-/// The buffer size for a file of this length, with extra space to detect its end.
+/// The buffer size for a file of this length. The extra space lets a read detect the end of the
+/// file.
 fn room(length: u64) -> usize {
     usize::try_from(length).unwrap_or(0).saturating_add(32)
 }

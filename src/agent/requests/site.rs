@@ -55,13 +55,13 @@ impl From<StoreError> for Refusal {
     }
 }
 
-/// Answers requests about the site data.
+/// Answers requests about hosts, labels, the export policy, exports and etcd authentication.
 #[derive(Clone)]
 pub(crate) struct SiteRequests {
     pub(crate) store: Arc<dyn Store>,
     /// The handle for cluster operations. `None` on a standalone agent.
     pub(crate) cluster: Option<Operator>,
-    /// The current site data.
+    /// The current host labels, export policy and decommissioned hosts.
     pub(crate) granted: watch::Receiver<Arc<Site>>,
     /// Sends the latest convergence records of all hosts to the agent's loop.
     pub(crate) convergence: watch::Sender<BTreeMap<HostName, ConvergenceRecord>>,
@@ -373,7 +373,8 @@ impl SiteRequests {
         })
     }
 
-    /// Updates the etcd permissions of all hosts if they differ from `before`.
+    /// Computes the etcd permissions that all hosts should have, and applies them if they differ
+    /// from `before`.
     pub(crate) async fn update_permissions(
         &self,
         cluster: &Operator,
@@ -426,7 +427,7 @@ impl SiteRequests {
         let mut listing =
             listing::list(&parts, ListFilter { from: from.as_ref(), ..ListFilter::default() });
         let dead = |row: &Row| matches!(&*row.state, "gone" | "decommissioned");
-        // Skip hosts that are present, since they correct their own exports.
+        // Skip hosts that are online, since their agents correct their own exports.
         listing.rows.retain(|row| (from.is_some() || dead(row)) && !present(&row.from));
         if !dry {
             self.remove(&parts, &listing.rows).await?;
@@ -442,7 +443,8 @@ impl SiteRequests {
             let presence = keys::presence(&host);
             let there = exact(self.store.range(&presence).await?, &presence);
             let guard = match there {
-                // Only a decommissioned host can be present here. Its exports are ignored anyway.
+                // If the host is online at this point, it must be decommissioned. Its exports are
+                // then ignored anyway, so they may be removed.
                 Some((_, revision)) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -541,7 +543,7 @@ mod tests {
         }
     }
 
-    /// Empty site data.
+    /// A site without labels, a policy or decommissioned hosts.
     fn granted() -> watch::Receiver<Arc<Site>> {
         watch::channel(Arc::default()).1
     }
@@ -589,7 +591,7 @@ mod tests {
         assert!(said(&requests, gone).await.starts_with("refused: unknown host web9"));
     }
 
-    /// Publishes exports for a host that is not present.
+    /// Publishes exports for a host that is offline.
     async fn publish(requests: &SiteRequests, host: &HostName, wanted: &[WantedExport]) {
         let session =
             Session { instance: "i".into(), run: "r".into(), session: "s".into(), at: None };

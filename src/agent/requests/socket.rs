@@ -46,7 +46,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const WATCHERS_MAX: usize = 16;
 /// The pause between two lines for a client that watches.
 const PUSH_PAUSE: Duration = Duration::from_millis(250);
-/// How often a watching client gets new data about other hosts. This data has to be polled.
+/// How often a watching client gets new data about other hosts. The agent does not watch this data,
+/// so it has to poll the store.
 const OTHERS_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -93,9 +94,10 @@ enum Question {
     Watch(Topic),
     /// Queries or changes the membership.
     Cluster(requests::Request),
-    /// Accepts a replaced store, or the loss of many exports of a collect rule.
+    /// Makes the agent trust a replaced store, or lets a collect rule drop more exports than its
+    /// `max_drop` allows.
     Accept(Accept),
-    /// Queries or changes the site data.
+    /// Queries or changes the site data, such as host labels and the export policy.
     Site(site::Request),
 }
 
@@ -120,9 +122,11 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Listens in `folder`. An existing socket is replaced: the caller holds the directory's lock,
-    /// so that socket was left by a killed agent. `changes` signals that watching clients may need
-    /// an update. `operator` answers cluster requests, and is `None` on a standalone agent.
+    /// Creates the socket in `folder` and listens on it. An existing socket is replaced. It can
+    /// only come from a killed agent, because the caller holds the directory's lock.
+    ///
+    /// `changes` signals that watching clients may need an update. `operator` answers cluster
+    /// requests, and is `None` on a standalone agent.
     pub(crate) fn listen(
         folder: &Path,
         changes: watch::Receiver<u64>,
@@ -335,7 +339,7 @@ pub fn ask_cluster(
     serde_json::from_str(&reply).map_err(std::io::Error::other)
 }
 
-/// Sends a request about the site data to the agent with this state directory.
+/// Sends a request about site data, such as host labels, to the agent with this state directory.
 pub fn ask_site(folder: &Path, request: &site::Request) -> std::io::Result<site::Answer> {
     let patience = site::PATIENCE + PATIENCE;
     let reply = exchange(folder, &line(&Question::Site(request.clone())), patience)?;

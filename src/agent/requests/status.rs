@@ -28,8 +28,8 @@ use crate::{picture, planner};
 /// that this host already follows.
 const READ: Duration = Duration::from_secs(3);
 
-/// Answers a request. Requests about all exports are answered later by a separate task. Returns
-/// true if the exports must be applied again.
+/// Answers a request. If the answer needs all exports in the store, a separate task reads them and
+/// answers later. Returns true if the caller must rebuild the graph from the exports.
 pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     let Request { topic, name, answer } = request;
     match topic {
@@ -118,7 +118,8 @@ impl Agent {
                 self.executor.engine.vertices().map(|one| self.resource(&one)).collect::<Vec<_>>(),
             "exports": published.exports,
             "collected": self.desired.planner.collected().len(),
-            // How many exports the rules evaluated last time. They evaluate only changed exports.
+            // How many exports the collect rules evaluated in the last update. Unchanged exports
+            // are not evaluated again.
             "judged": self.desired.planner.judged(),
             "messages": messages,
             // Covers the exchange with other hosts only. Each resource has a state of its own.
@@ -127,7 +128,8 @@ impl Agent {
             "store": {
                 "state": exports.state.as_str(),
                 "revision": exports.revision,
-                // Null while the store is current, and if it has never been read.
+                // Null if the agent's view of the store is current, or if the agent has never read
+                // the store.
                 "stale_since": exports.since,
             },
         });

@@ -80,8 +80,8 @@ impl Shutdown {
         self.restart.as_ref()
     }
 
-    /// The exit code for the final `stage`. Further signals may have advanced the stage since the
-    /// loop ended.
+    /// The exit code of the process. The caller passes the final `stage`, because more signals may
+    /// have arrived since the agent's loop ended.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }

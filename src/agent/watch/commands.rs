@@ -2,9 +2,9 @@
 //! exit with code 0.
 //!
 //! Each command has one task, which restarts the command when it ends. If the command exits soon
-//! after its start, the pause before the next start grows. Several lines are reported as one event
-//! if they arrive before the agent's loop has received that event, or within [`REPORT_PAUSE`]. A
-//! failure is reported as an error, not as an event.
+//! after its start, the pause before the next start grows. Lines that arrive within
+//! [`REPORT_PAUSE`] are merged into one event. A line is also merged into an earlier event that the
+//! agent's loop has not received yet. A failure is reported as an error, not as an event.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -23,16 +23,17 @@ use crate::kind::process::{Ended, Line, Running, Tail};
 /// The shortest time between two events of one command.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The first pause before a command is restarted. The pause doubles while the command fails within
-/// [`PAUSE_MAX`] of its start, or succeeds within [`PAUSE_MIN`].
+/// The first pause before a command is restarted. The pause doubles each time the command ends too
+/// soon. A failure is too soon within [`PAUSE_MAX`] of the start, and a successful exit within
+/// [`PAUSE_MIN`].
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a restarted command must run without output before its error is cleared. If the pause
-/// before the restart was longer, the command must run for the length of that pause. A command that
-/// fails repeatedly therefore keeps its error.
+/// If a failed command is restarted and prints nothing, its error is cleared after it has run for
+/// this time. If the pause before the restart was longer than this time, that pause applies
+/// instead. A command that fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long output is read after the command has ended. The time is limited, because a background
@@ -131,7 +132,7 @@ struct Watcher {
     id: u64,
     line: Line,
     queue: Arc<PendingEvents>,
-    /// Whether an event has reported that the command runs or fails.
+    /// Whether an event has reported yet that the command started or failed to start.
     has_reported: bool,
     /// The last reported error; `None` once the command has recovered.
     error: Option<String>,
@@ -180,7 +181,8 @@ impl Watcher {
         }
     }
 
-    /// Reports the state of the command, and whether an event has happened.
+    /// Sends an event with the command's current error. `happened` says whether the command's
+    /// resource must run.
     fn report(&mut self, happened: bool, error: Option<String>) {
         self.has_reported = true;
         self.error.clone_from(&error);

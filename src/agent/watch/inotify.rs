@@ -35,7 +35,7 @@ const COMMAND_QUEUE: usize = 64;
 /// How long the kernel needs to free removed watches.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// An event for an ID: its path, or the watch on it, has changed.
+/// Reports that a watched path has changed, or that its watch has failed or recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
     /// The id that was given to [`FileWatcherHandle::add`].
@@ -124,8 +124,8 @@ impl FileWatcherHandle {
         FileWatcherHandle { commands, moves: OwnMoves::default() }
     }
 
-    /// Returns a handle through which a run announces its own file renames. Announced renames cause
-    /// no event for `id`.
+    /// Returns a handle through which a run announces that it is about to rename a file. An
+    /// announced rename causes no event for `id`, so the run does not trigger itself.
     pub fn mover(&self, id: u64) -> MoveAnnouncer {
         MoveAnnouncer::new(self.moves.clone(), id)
     }
@@ -154,7 +154,8 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// The watch ID of each announced move that has begun, by the move's inotify cookie.
+    /// For each announced rename whose first inotify event has arrived, the watch ID. The key is
+    /// the cookie of that event.
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -248,11 +249,13 @@ impl FileWatcher {
         }
         self.run_commands();
         let errors = ids.into_iter().map(|id| self.error(id)).collect();
-        // Ignore a caller that has stopped waiting: it removes its IDs itself.
+        // Sending fails if the caller has stopped waiting. No cleanup is needed here, since the
+        // caller removes its own IDs.
         done.send(errors).ok();
     }
 
-    /// Watches a mount point itself. If that fails, its directory is still watched.
+    /// Adds a watch on a file that is a mount point. If that fails, the file's directory is still
+    /// watched.
     fn watch_mount_point(&mut self, id: u64, file: &Path) {
         let mask = WatchMask::CLOSE_WRITE | WatchMask::MODIFY | WatchMask::ATTRIB;
         match self.kernel.add(file, mask) {
@@ -289,7 +292,8 @@ impl FileWatcher {
         tokio::time::sleep(MOMENT).await;
     }
 
-    /// Why the ID is not fully watched. If no watch is left for it, its path is polled from now on.
+    /// Why the path of this ID is not fully watched. If the kernel has no watches left, the path is
+    /// polled from now on.
     fn error(&mut self, id: u64) -> Option<WatchError> {
         let error = self.registry.error(id);
         match self.registry.wanted(id) {
@@ -340,9 +344,9 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Records writes to files that are watched individually. Files in a watched directory are
-    /// reported only when they are closed. Otherwise, a log that stays open for days would keep
-    /// causing events.
+    /// Records writes to files that are still open, but only for files that are watched
+    /// individually. For a watch on a whole directory, a file is reported only when it is closed.
+    /// Otherwise, a log that stays open for days would keep causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -350,8 +354,8 @@ impl FileWatcher {
         }
     }
 
-    /// If this event completes an announced move from a temporary name to the final name, returns
-    /// the ID that announced the move.
+    /// Detects renames that a run has announced, from a temporary name to the final name. If this
+    /// event completes such a rename, returns the ID that announced it.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {
             self.moves.clear();
@@ -461,8 +465,8 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-/// IDs to report, each once, in the order of their events. The queue cannot grow beyond the number
-/// of IDs.
+/// The watch IDs with unreported events, oldest first. Each ID appears once. The queue cannot grow
+/// beyond the number of IDs.
 #[derive(Debug, Default)]
 struct Pending {
     order: VecDeque<u64>,

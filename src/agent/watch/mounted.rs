@@ -1,6 +1,6 @@
-//! Watches for files that are mount points, such as `/etc/hosts` in a container. The kernel reports
-//! their changes only to watches on the bind mount's source directory, so each such file needs its
-//! own watch.
+//! Tracks the watches on files that are mount points, such as `/etc/hosts` in a container. Each
+//! such file needs its own watch. A watch on its directory misses its changes, because the kernel
+//! reports them to the source directory of the bind mount.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
@@ -41,12 +41,12 @@ impl Mounted {
         self.ids.entry(wd).or_default().insert(id);
     }
 
-    /// IDs that are notified by this watch.
+    /// The watch IDs that receive the events of this kernel watch.
     pub(super) fn ids(&self, wd: Wd) -> impl Iterator<Item = u64> {
         self.ids.get(&wd).into_iter().flatten().copied()
     }
 
-    /// Removes an ID. Returns the watches without any ID left.
+    /// Removes a watch ID. Returns the kernel watches that no other ID uses.
     pub(super) fn remove(&mut self, id: u64) -> Vec<Wd> {
         self.ids.values_mut().for_each(|ids| {
             ids.remove(&id);

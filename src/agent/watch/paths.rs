@@ -1,4 +1,5 @@
-//! Decides which directories to watch for the requested paths, and which IDs an event concerns.
+//! Decides which directories to watch for the requested paths, and which requests an event
+//! concerns. The caller identifies each request by a watch ID.
 //!
 //! This module makes no system calls. [`PathRegistry::next_command`] returns the caller's next
 //! action, and the caller reports the result.
@@ -81,11 +82,11 @@ struct Dir {
     /// The reference count. Each requested path references the deepest directory that it needs, and
     /// each referenced directory references its parent.
     requests: usize,
-    /// How many watched trees contain this directory below their root.
+    /// How many recursive watches have found this directory below their own path.
     found: usize,
-    /// IDs that watch the entry with this name.
+    /// For each file name in this directory, the watch IDs that receive its events.
     names: HashMap<Box<OsStr>, IdSet>,
-    /// IDs that watch every entry.
+    /// The watch IDs that receive the events of all entries in this directory.
     all: BTreeSet<u64>,
     watch: Watch,
 }
@@ -103,7 +104,7 @@ impl Dir {
         std::mem::replace(&mut self.watch, watch)
     }
 
-    /// IDs that watch this entry.
+    /// The watch IDs that receive the events of this directory entry.
     fn watchers_of(&self, name: &OsStr) -> impl Iterator<Item = u64> {
         let all = self.all.iter().filter(move |_| !is_ours(name));
         self.names.get(name).into_iter().flat_map(IdSet::as_slice).chain(all).copied()
@@ -145,8 +146,9 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// The final components of the paths in `dirs`, and how many paths end with each. Most events
-    /// are about other names, and then `dirs` need not be searched.
+    /// The last components of the paths in `dirs`, with the number of paths that end in each. If
+    /// the name in an event is not listed here, `dirs` need not be searched. This is true for most
+    /// events.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.
@@ -231,7 +233,8 @@ impl PathRegistry {
         freed
     }
 
-    /// Removes a directory from the tree of this ID. Returns true if this frees a watch.
+    /// Removes a directory from the tree that this ID watches recursively. Returns true if this
+    /// frees a watch.
     fn remove_from_tree(&mut self, id: u64, path: &Path) -> bool {
         let Some(dir) = self.dirs.get_mut(path) else { return false };
         dir.found -= 1;
@@ -296,7 +299,7 @@ impl PathRegistry {
         freed
     }
 
-    /// Adds a new directory to all trees that contain its parent.
+    /// Adds a new directory to all watched trees that contain its parent.
     fn add_to_trees(&mut self, parent: &Path, child: PathBuf) {
         let owners = self.dirs.get(parent).map(|dir| dir.all.clone()).unwrap_or_default();
         for id in owners {
@@ -330,8 +333,8 @@ impl PathRegistry {
         }
     }
 
-    /// Removes a missing directory from all trees. An explicitly requested path stays registered,
-    /// so that it is watched again when it reappears.
+    /// Removes a missing directory from all watched trees. An explicitly requested path stays
+    /// registered, so that it is watched again when it reappears.
     fn remove_missing(&mut self, path: &Path) {
         let owners = self.dirs.get(path).map(|dir| dir.all.clone()).unwrap_or_default();
         for id in owners {
@@ -357,8 +360,9 @@ impl PathRegistry {
         ids
     }
 
-    /// The next command, or `None` if all is done. Watches are removed before any are added. Adding
-    /// a watch can return an existing descriptor, and a late removal would delete that watch.
+    /// The next command, or `None` if all is done. All removals of watches come before all
+    /// additions. An addition can return the descriptor of an existing watch, and a removal that
+    /// came later would then delete the new watch.
     pub(super) fn next_command(&mut self) -> Option<WatchCommand> {
         if let Some(wd) = self.to_disarm.pop() {
             return Some(WatchCommand::Disarm(wd));
@@ -383,7 +387,8 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether the directory is part of a requested path. Otherwise, it was only found in trees.
+    /// Whether the directory is part of a requested path. If not, it is known only because it lies
+    /// inside a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -427,15 +432,15 @@ impl PathRegistry {
         self.wants.get(&id).map(|want| (&*want.path, want.scope))
     }
 
-    /// Why the ID is not fully watched; `None` if its watch is complete.
+    /// Why the path of this ID is not fully watched; `None` if its watch is complete.
     pub(super) fn error(&self, id: u64) -> Option<WatchError> {
         let want = self.wants.get(&id).filter(|_| self.refused > 0)?;
         let mut deepest = None;
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // An unreadable directory hides only changes to its own entries. So clear this
-                // error again if a deeper directory can be watched.
+                // An unreadable directory hides only changes to its own entries. The loop therefore
+                // clears this error if it finds a deeper directory that is watched.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -488,8 +493,8 @@ impl PathRegistry {
         ids
     }
 
-    /// A fast path for the usual event, where no watched directory has the same name as the entry.
-    /// Returns `None` for other events.
+    /// A fast path for the usual event, which is about an entry that is not itself a watched
+    /// directory. Returns `None` if any watched directory has the same name as the entry.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {
@@ -529,8 +534,8 @@ impl PathRegistry {
         self.dirs.range(path.to_path_buf()..).take_while(move |(dir, _)| dir.starts_with(path))
     }
 
-    /// Replaces the watches of this directory and of everything below it, since their names may now
-    /// belong to other directories.
+    /// Replaces the watches of this directory and of all directories below it, since their paths
+    /// may now lead to different directories.
     fn rearm(&mut self, path: &Path) {
         let paths: Vec<PathBuf> = self.under(path).map(|(dir, _)| dir.clone()).collect();
         for path in paths {

@@ -15,7 +15,8 @@ use super::paths::Scope;
 /// that polling thousands of paths stays cheap.
 pub const POLL: Duration = Duration::from_secs(5);
 
-/// How many entries are checked for one ID. Changes to further entries are not noticed.
+/// How many entries are checked below one polled directory. Changes to further entries are not
+/// noticed.
 const ENTRIES_MAX: usize = 20_000;
 
 /// A hash of each path's state at the last check.

@@ -18,11 +18,12 @@ const BUFFER: usize = 64 << 10;
 /// The size of the longest event in bytes: its header and a name.
 const EVENT_MAX: usize = 16 + 256;
 
-/// How many reads in a row must be irrelevant before the first pause.
+/// The reader starts to pause after this many irrelevant reads in a row. A read is irrelevant if
+/// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The first pause between reads. Runs can rename several files within this time. Without a pause,
-/// each rename would wake the agent needlessly.
+/// The first pause between reads. The agent's own runs can rename several files within this time.
+/// Without a pause, each rename would wake the agent needlessly.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The longest pause between reads. It is reached when, for example, a process keeps writing to an
@@ -203,7 +204,7 @@ mod tests {
             assert_eq!(took >= PAUSE_MIN, number >= IRRELEVANT_READS, "{number}: {took:?}");
             queue.note_relevance(false, Instant::now());
         }
-        // One more pause follows, since the last read before it was irrelevant.
+        // The first event is still delayed, because the last read of the loop above was irrelevant.
         for number in 100..103 {
             let took = event_delay(&mut queue, dir.path(), number).await;
             assert_eq!(took >= PAUSE_MIN, number == 100, "{number}: {took:?}");

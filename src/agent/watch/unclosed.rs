@@ -1,6 +1,6 @@
 //! Files that were written or truncated and not closed. Such a file is checked once the writes have
-//! paused. An immediate check could read incomplete content, and waiting for a close would miss
-//! truncate(2).
+//! paused. An immediate check could read incomplete content. Waiting for the file to be closed does
+//! not work either, because truncate(2) causes no close event.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl Unclosed {
         self.written.remove(&id);
     }
 
-    /// Time of the next call of [`Unclosed::at_rest`].
+    /// When [`Unclosed::at_rest`] has to be called next.
     pub(super) fn next(&self) -> Option<Instant> {
         self.check_at
     }

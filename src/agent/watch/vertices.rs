@@ -15,8 +15,9 @@ use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, Wa
 use crate::engine::VertexId;
 use crate::kind::{MoveAnnouncer, Watch, led_to};
 
-/// How many IDs are reserved for each source file (the graph file and the `--collect` file): one
-/// for the file itself, and one for each path that its symbolic links lead to.
+/// How many watch IDs are reserved for each source file (the graph file and the `--collect` file).
+/// One ID is for the file itself. The others are for the targets of symbolic links on the way to
+/// the file.
 const IDS_PER_SOURCE: u64 = 16;
 /// IDs below this value belong to the two source files.
 const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
@@ -24,7 +25,7 @@ const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
 /// The watches of a vertex. Most vertices watch one path, so everything else is allocated only if
 /// needed.
 struct VertexWatches {
-    /// Changes each time the vertex is watched again.
+    /// A counter that changes each time the vertex's watches are replaced.
     epoch: u64,
     /// The ID of the first path.
     first: Option<NonZero<u64>>,
@@ -247,8 +248,8 @@ impl Watches {
         self.errors.get(vertex)?.values().next().cloned()
     }
 
-    /// Returns a handle through which a run announces that it renames a file onto the vertex's
-    /// managed path. The managed path is the first path that the vertex watches.
+    /// Returns a handle through which a run announces that it is about to rename a file to the
+    /// vertex's managed path. The managed path is the first path that the vertex watches.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
@@ -269,8 +270,8 @@ impl Watches {
         id
     }
 
-    /// Adds a timer or a watch on a store key. Returns the path if the watch needs the file
-    /// watcher.
+    /// Adds a timer or a watch on a store key. For a watch on a path, adds nothing and returns the
+    /// path, which the caller passes to the file watcher.
     fn add_other(
         &mut self,
         vertex: &VertexId,
@@ -360,8 +361,8 @@ impl Watches {
         Some(WatchNews { vertex, watching, happened: event.happened })
     }
 
-    /// Records the state of one watch. It is not an error if the kernel has no watches left, since
-    /// the path is polled then.
+    /// Records the state of one watch. Running out of inotify watches does not count as an error,
+    /// since the path is then polled.
     fn record_state(&mut self, id: u64, vertex: &VertexId, error: Option<WatchError>) {
         let works = error.as_ref().is_none_or(|error| error.exhausted);
         if works && let Some(errors) = self.errors.get_mut(vertex) {

@@ -75,8 +75,8 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock of this vertex that cannot admit another run. Waiting vertices that `before`
-    /// selects count as holders.
+    /// Returns a lock of this vertex that cannot admit another run. A vertex that waits for the
+    /// lock counts as holding it if `before` returns true for that vertex.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -198,7 +198,8 @@ impl Model {
         Ok(())
     }
 
-    /// Whether nothing is pending or running, and no vertex with a retry limit waits for a retry.
+    /// Whether no vertex is pending or running, or is waiting for one of a limited number of
+    /// retries.
     pub(super) fn is_quiet(&self) -> bool {
         let busy = |(id, state): (&ResourceId, State)| {
             matches!(state, State::Pending | State::Running)

@@ -188,8 +188,8 @@ fn refreshes_and_first_runs_need_no_token() {
     assert_eq!(world.commands(), "run:a refresh:b run:a refresh:b run:a refresh:b");
 }
 
-/// Each of these edits is reverted by a run, as long as there are tokens. The events that the runs
-/// cause themselves need no token.
+/// A run reverts each external edit, as long as the rate limit has tokens left. The watch event for
+/// the run's own change takes no token.
 #[test]
 fn events_caused_by_a_run_itself_need_no_token() {
     let mut world = TestEngine::settled("a@limit/5000/5");

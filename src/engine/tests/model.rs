@@ -88,7 +88,7 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// The latest reason to run, and the start of the last finished run.
+    /// The clock readings of the latest reason to run, and of the start of the last finished run.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,

@@ -36,8 +36,8 @@ enum End {
     Failed,
 }
 
-/// One step. Its numbers select among the existing vertices or runs, so that each step makes sense
-/// in every situation.
+/// One step of a schedule. The numbers in a step choose one of the vertices or runs that exist at
+/// that moment, so every step is valid in every state.
 #[derive(Clone, Copy, Debug)]
 enum Op {
     /// A new random graph.
@@ -338,8 +338,8 @@ impl Schedule {
         Ok(())
     }
 
-    /// Answers all commands, with this result for each run, until the engine converges. If vertices
-    /// are polled, it only waits until there is no work left.
+    /// Answers all commands until the engine converges, and ends every run with the result `end`.
+    /// If any vertex is polled, stops as soon as there is no work left.
     fn settle(&mut self, end: End) -> Result<(), String> {
         self.send(Event::Complete(true))?;
         for _ in 0..10_000 {
@@ -359,8 +359,8 @@ impl Schedule {
         Err("the engine never converges".into())
     }
 
-    /// Ends the schedule: the engine must converge with failures and without, and then stop exactly
-    /// once.
+    /// Ends the schedule. The engine must converge both when runs fail and when they succeed. Then
+    /// it must report its stop exactly once.
     fn finish_schedule(&mut self) -> Result<(), String> {
         if !self.model.stopping && self.model.graph.is_some() {
             self.send(Event::Resume)?;

@@ -1,5 +1,5 @@
-//! Threads for blocking runs. The pool uses a thread for each processor, and more only while those
-//! threads hang.
+//! Threads for blocking runs. The pool uses one thread for each processor. It adds more threads
+//! only while the existing ones hang.
 //!
 //! A thread that has finished runs polls the agent's loop itself. That poll often submits the
 //! thread's next run, so that no other thread has to wake up.
@@ -23,12 +23,12 @@ const THREADS_MAX: usize = 16;
 /// If no job ends within this time while others wait, another thread starts.
 const STUCK: Duration = Duration::from_millis(100);
 
-/// How many results are reported together while other jobs wait. A report costs about as much as
-/// one job.
+/// While more jobs are waiting, results are reported in batches of this size. Reporting a batch
+/// costs about as much as running one job.
 const REPORT_BATCH: usize = 16;
 
-/// The longest delay of a report while other jobs wait, counted from the start of the first
-/// unreported job.
+/// How long results may be held back to fill a batch. The time counts from the start of the oldest
+/// job whose result has not been reported.
 const REPORT_DELAY: Duration = Duration::from_millis(4);
 
 /// A job with the result `T`. It uses the thread's cache `S`.
@@ -52,7 +52,8 @@ struct Shared<T, S: 'static> {
     wake: Condvar,
     /// Notifies the caller of [`Pool::finished`].
     finished: Notify,
-    /// The loop to poll when results are available, which avoids waking another thread.
+    /// The agent's loop. A thread with results polls this loop itself, to avoid waking another
+    /// thread.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
     /// Creates a cache. A job may use a cache only if the cache was created after the job was
     /// submitted. A thread drops its cache before it reports results.
@@ -227,8 +228,8 @@ impl<T, S> Shared<T, S> {
 }
 
 impl<T: Send + 'static, S> Shared<T, S> {
-    /// Adds a thread for waiting jobs, unless enough threads are working and one more is monitoring
-    /// them for hangs.
+    /// Adds a thread for the waiting jobs. Does nothing if the usual number of threads is busy and
+    /// a further thread already checks them for hangs.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -270,8 +271,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report results first, since this job may take long. While the queue is empty, no
-                // supervising thread would report them.
+                // Report the earlier results now, since the next job may take long. No other thread
+                // would report them, because threads check for hangs only while jobs are waiting.
                 cache = None;
                 state = self.report(state);
             }

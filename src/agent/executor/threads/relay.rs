@@ -17,7 +17,8 @@ use tokio::runtime::Handle;
 
 use crate::agent::log_buffer::BufferedLines;
 
-/// A future that any thread can poll after making work ready for that future.
+/// A future that any thread can poll. A thread does so after it has produced a result that the
+/// future waits for.
 pub(crate) trait LoopPoll: Send + Sync {
     /// Polls the future. If another thread is polling it, asks that thread to poll once more.
     /// Returns quickly, since the future must not block.
