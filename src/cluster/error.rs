@@ -105,7 +105,7 @@ pub enum StartError {
     DataGone {
         /// The state directory.
         folder: PathBuf,
-        /// The state of the data, for instance `are gone`.
+        /// What happened to the data, as part of the message, for instance `are gone`.
         found: &'static str,
     },
     /// The state directory is a copy of a directory that another agent uses.
@@ -207,7 +207,7 @@ pub enum StartError {
         /// The URL to use instead.
         client: String,
     },
-    /// All seeds resolve to this host, although they name other hosts.
+    /// Every seed has the name of another host, but resolves to this host.
     #[error(
         "seed {seed} is this host: /etc/hosts maps {name} to 127.0.1.1 (a cloned machine?), but \
          this host is {host}; correct /etc/hosts, or use the IP address of the seed"

@@ -1,8 +1,9 @@
 //! A state machine that stops the agent's etcd and, on request, leaves the cluster. Each step has a
-//! time limit. A second or third signal skips steps.
+//! time limit. If the agent receives a second or third stop signal, it skips steps.
 //!
-//! The I/O layer (`shell`) carries out one command at a time. It reports [`Event::Done`] or
-//! [`Event::Failed`] for commands that have an outcome, and [`Event::Time`] at [`Leave::until`].
+//! The I/O layer (`shell`) carries out one command at a time. It reports the result of a command as
+//! [`Event::Done`] or [`Event::Failed`], if the command has a result. It reports [`Event::Time`]
+//! when the time from [`Leave::until`] is reached.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 const LOOK: Duration = Duration::from_secs(3);
 /// The time limit for recording a planned absence, and for releasing the name claim.
 const NOTE: Duration = Duration::from_secs(1);
-/// The time limit for moving the leadership; 0.1 s is usual.
+/// The time limit for moving the leadership, which usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// The time limit for writing the request to leave, and for the removal by the controller.
 const REMOVAL: Duration = Duration::from_secs(10);
@@ -22,20 +23,21 @@ const SUCCESSION: Duration = Duration::from_secs(45);
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
 /// How long etcd may take to exit by itself after its member was removed.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How long etcd may take to exit after TERM. `TERM_HURRY` applies in `Mode::Hurry`.
+/// How long etcd may take to exit after SIGTERM. In `Mode::Hurry`, the limit is `TERM_HURRY`
+/// instead.
 const TERM: Duration = Duration::from_secs(5);
 const TERM_HURRY: Duration = Duration::from_secs(1);
 
 /// How an agent stops. The variants are sorted by urgency, and a stop can only become more urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// Stop and stay a member (TERM).
+    /// Stop, but stay a member of the cluster (SIGTERM).
     Stay,
-    /// Leave the cluster (INT).
+    /// Leave the cluster (SIGINT).
     Leave,
-    /// Skip waits (second signal).
+    /// Stop without waiting for the cluster (after a second signal).
     Hurry,
-    /// Kill etcd (third signal).
+    /// Kill etcd (after a third signal).
     Now,
 }
 
@@ -48,12 +50,12 @@ pub struct RoleAtLeave {
     pub member: bool,
 }
 
-/// The next action for the shell.
+/// The next action for the I/O layer (`shell`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Find out whether this is the only voter, and how many others answer.
+    /// Find out whether this member is the only voter, and how many other voters answer.
     Look,
-    /// Store the URLs of the other members and the phase `leaving`.
+    /// Save the URLs of the other members and the phase `leaving` in the state directory.
     Prepare,
     /// Write the request to leave (`leave/H`).
     Ask,
@@ -61,13 +63,13 @@ pub enum Command {
     Note,
     /// Move the leadership to another voter that answers, if this member leads.
     HandOver,
-    /// Remove our member through another member, if the remaining voters have a quorum of their
-    /// own.
+    /// Ask another member to remove this host's member, if the remaining voters have a quorum
+    /// without it.
     RemoveSelf,
     /// Archive the data and forget the membership.
     Archive,
-    /// End the controller and the task that keeps the name claim. That task would otherwise claim
-    /// the name again.
+    /// Stop the controller task and the task that maintains this host's name claim. The second task
+    /// would otherwise claim the name again after its release.
     Cease,
     /// Release the name claim.
     Revoke,
@@ -84,7 +86,8 @@ pub enum Command {
 /// Progress of a stop, for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReport {
-    /// The member stays: it is the only voter, or too few others answer to remove it.
+    /// The member stays in the cluster: it is the only voter, or too few voters answer to remove
+    /// it.
     Stays,
     /// The member is the only voter, and leaves as soon as another host has a vote.
     HandsOn,
@@ -116,7 +119,7 @@ pub enum Event {
         /// This host's member is no longer in the cluster.
         removed: bool,
     },
-    /// A further request to stop.
+    /// A further request to stop, for example a second signal.
     Wish(Mode),
     /// Time has passed.
     Time,
@@ -145,7 +148,7 @@ enum Step {
 pub struct Leave {
     mode: Mode,
     step: Step,
-    /// The time limit of the current step.
+    /// The deadline of the current step.
     until: Duration,
     child: bool,
     member: bool,
@@ -184,7 +187,8 @@ impl Leave {
             Event::Wish(mode) if mode <= self.mode => Vec::new(),
             Event::Wish(mode) => {
                 self.mode = mode;
-                // A stop that keeps the membership has already begun, so ignore a request to leave.
+                // The agent has already begun to stop as a member (`Mode::Stay`), so a later
+                // request to leave the cluster has no effect.
                 if mode < Mode::Hurry { Vec::new() } else { self.press(now) }
             }
             Event::ChildEnded { removed } => {
@@ -211,7 +215,7 @@ impl Leave {
         }
     }
 
-    /// Skips the waits, and leaves all unfinished steps as they are.
+    /// Abandons the remaining steps and stops etcd at once.
     fn press(&mut self, now: Duration) -> Vec<Command> {
         let kills = self.mode == Mode::Now || self.step == Step::Kill;
         let mut all = vec![Command::Cease];
@@ -236,7 +240,7 @@ impl Leave {
         self.enter(Step::Archive, now)
     }
 
-    /// Keeps the membership, and stops.
+    /// Gives up leaving the cluster, and stops as a member.
     fn stay(&mut self, report: LeaveReport, now: Duration) -> Vec<Command> {
         let mut all = vec![Command::Tell(report)];
         all.extend(self.enter(Step::Cease, now));
@@ -329,8 +333,8 @@ mod tests {
         Command::Exit,
     ];
 
-    /// Returns the commands, and the seconds that passed. Events take no time, except that
-    /// [`Event::Time`] moves the clock to the end of the step.
+    /// Runs a stop with these events. Returns the commands and the elapsed seconds. Only
+    /// [`Event::Time`] advances the clock, to the deadline of the current step.
     fn way(mode: Mode, standing: RoleAtLeave, events: &[Event]) -> (Vec<Command>, u64) {
         let mut now = Duration::ZERO;
         let (mut ladder, mut said) = Leave::begin(mode, standing, now);
@@ -348,7 +352,7 @@ mod tests {
         use Command::{Cease, Exit, HandOver, Kill, Note, Revoke, Term};
         use Event::{Done, Failed, Time};
         assert_eq!(way(Mode::Stay, VOTER, &[Done, Done, Done, Done, ENDED]).0, STAYS);
-        // Whatever fails, the child ends after 1 + 1 + 2 + 1 + 5 s at most.
+        // Even if every step times out, etcd is killed after 10 s (1 + 1 + 2 + 1 + 5).
         assert_eq!(way(Mode::Stay, VOTER, &[Failed, Failed, Failed, Failed, ENDED]).0, STAYS);
         let (said, seconds) = way(Mode::Stay, VOTER, &[Time, Time, Time, Time, Time, ENDED]);
         assert_eq!(said, [Cease, Note, HandOver, Revoke, Term, Kill, Exit]);
@@ -445,7 +449,8 @@ mod tests {
         // Results of the skipped steps no longer change anything.
         let late = [Wish(Mode::Hurry), SEEN, Done, Event::Failed, ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &late).0, [Look, Cease, Term, Exit]);
-        // A less urgent request is ignored. So is a request to leave after a normal stop has begun.
+        // A request that is less urgent than the current one is ignored. A request to leave is also
+        // ignored once a normal stop has begun.
         let softer = [Wish(Mode::Now), Wish(Mode::Stay), ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &softer).0, [Look, Cease, Kill, Exit]);
         assert_eq!(way(Mode::Stay, VOTER, &[Done, Wish(Mode::Leave)]).0, [Cease, Note]);
@@ -474,8 +479,8 @@ mod tests {
                 ended |= matches!(event, Event::ChildEnded { .. });
                 now = ladder.until().unwrap_or(now);
                 let more = ladder.step(now, event);
-                // Data are never archived while the child runs or its member may still be in the
-                // list.
+                // The data are never archived while etcd runs, or while its member may still be in
+                // the member list.
                 assert!(!more.contains(&Command::Archive) || ended, "{mode:?} {seed} {said:?}");
                 said.extend(more);
             }

@@ -1,5 +1,6 @@
-//! Decides whether an agent may use its host's name. The name must be free, or held by an earlier
-//! run with the same state directory.
+//! Decides whether an agent may use its host name. A running agent claims its name with a record in
+//! the store. The name must be unclaimed, or claimed by an earlier run with the same state
+//! directory.
 
 use std::path::Path;
 
@@ -21,8 +22,8 @@ pub struct Asking<'a> {
     pub folder: &'a Path,
 }
 
-/// Returns why the current holder keeps the name, or `None` if the holder is an earlier run of this
-/// agent.
+/// Returns an error if another agent has claimed the name. Returns `None` if the claim comes from
+/// an earlier run of this agent.
 pub fn refusal(asking: Asking<'_>, holder: Option<&HostRecord>) -> Option<StartError> {
     let host = asking.host.to_owned();
     let Some(holder) = holder else {

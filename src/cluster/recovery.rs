@@ -1,6 +1,6 @@
 //! Decides whether a cluster that lost its quorum may be created again from the data of one host,
-//! and which host's data to use. A recovery is rejected as long as a quorum is possible: then it is
-//! enough to start the agents.
+//! and which host's data to use. A recovery is rejected if enough voters for a quorum are
+//! reachable. In that case, the operator only has to start their agents.
 
 use std::path::PathBuf;
 
@@ -15,11 +15,12 @@ use crate::ident::counted;
 pub enum Recovery {
     /// Create the cluster again from this host's data.
     LostQuorum {
-        /// The host whose data to use (`--from`).
+        /// The host whose data the recovery uses (`--from`).
         from: Option<String>,
         /// The new peer URLs of the recovered member. If the list is empty, the old URLs stay.
         peer: Vec<String>,
-        /// All addresses changed at once. A running agent knows its own new addresses.
+        /// The addresses of all hosts have changed. If `peer` is empty, a running agent uses its
+        /// current peer URLs.
         addresses_changed: bool,
     },
     /// Create another cluster with the data of a snapshot.
@@ -60,13 +61,13 @@ pub struct Survivor {
 pub struct Survey {
     /// How many voters the cluster has.
     pub voters: usize,
-    /// This host is a voter. Otherwise it was a learner.
+    /// Whether this host is a voter; `false` if it is a learner.
     pub votes: bool,
     /// This host.
     pub own: Survivor,
     /// The other voters that answer.
     pub others: Vec<Survivor>,
-    /// The host whose data to use (`--from`).
+    /// The host whose data the recovery uses (`--from`).
     pub named: Option<String>,
 }
 
@@ -78,7 +79,7 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     let own = &found.own;
     if let Some(named) = found.named.as_ref().filter(|named| **named != own.host) {
         return Err(format!(
-            "run this command on {named}, since --from {named} uses its data; this host is {}",
+            "run this command on {named}, since --from must name the local host, which is {}",
             own.host
         ));
     }
@@ -99,16 +100,16 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     }
     if let Some(voter) = found.others.first().filter(|_| !found.votes) {
         return Err(format!(
-            "{} was only a learner, but the voter {} answers; run this command on {}; to use the \
-             data of {} and lose newer data of {}, pass --from {}",
+            "{} was only a learner, but the voter {} answers; run this command on {}; to recover \
+             from {} anyway and lose any newer data on {}, pass --from {}",
             own.host, voter.host, voter.host, own.host, voter.host, own.host
         ));
     }
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
-            "{} answers, too, but its etcd does not report its term and index; {} is {}; run this \
-             command there, too, then recover on the host with the higher term and index, passing \
-             its name to --from",
+            "cannot tell which host has the newest data: {} answers, but does not report its raft \
+             term and index; {} is {}; run this command on the other host to see its values, then \
+             recover on the host with the higher values and pass its name to --from",
             mute.host,
             own.host,
             place(own)
@@ -117,8 +118,8 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     let ahead = found.others.iter().filter(|one| (one.term, one.index) > (own.term, own.index));
     match ahead.max_by_key(|one| (one.term, one.index)) {
         Some(best) => Err(format!(
-            "{} has newer data ({}) than this host ({}); run this command on {}; to use the data \
-             of {} and lose newer data of {}, pass --from {}",
+            "{} has newer data ({}) than this host ({}); run this command on {}; to recover from \
+             {} anyway and lose the newer data on {}, pass --from {}",
             best.host,
             place(best),
             place(own),
@@ -226,7 +227,7 @@ mod tests {
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("h1 is at term 4 and index 100; run this command there"), "{said}");
+        assert!(said.contains("h1 is at term 4 and index 100; run this command on"), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));
     }

@@ -1,5 +1,5 @@
 //! A decision table for the first step of a starting agent. The agent never creates a cluster if
-//! the state directory belongs to one, or if seeds were given.
+//! its state directory already belongs to a cluster, or if seeds were given.
 
 use super::state_folder::Phase;
 
@@ -74,7 +74,8 @@ pub enum Listed {
 pub enum Start {
     /// Create a cluster with a new UUID and token.
     Found,
-    /// Continue to create the cluster with the stored UUID and token: no host can have joined yet.
+    /// Resume an interrupted creation of the cluster, with the stored UUID and token. This is safe,
+    /// because no host can have joined yet.
     FoundAgain,
     /// Ask seeds and stored endpoints until they answer, then offer to join.
     Seek,
@@ -114,11 +115,12 @@ pub fn decide(facts: StartFacts) -> Start {
     }
 }
 
-/// The decision table. A member with data starts even if another cluster answers at a seed. Its own
-/// peers may still start, and etcd itself keeps clusters with different IDs apart.
+/// The decision table. A member with data starts its etcd even if a seed belongs to another
+/// cluster. The other members of its own cluster may still come up, and etcd rejects peers with a
+/// different cluster ID.
 fn table(facts: StartFacts) -> Start {
     use Contact::{Answers, Foreign, Silent};
-    // Data of another member count as missing. etcd must never start with them.
+    // If the data belong to another member, treat them as missing: etcd must never start with them.
     let wal = facts.data == DataOwner::Ours;
     match (facts.phase, wal, facts.contact) {
         (Phase::None, _, _) if facts.data != DataOwner::None => Start::RefuseData,

@@ -1,6 +1,6 @@
 //! Format of `identity.json`: the host that a state directory belongs to, and the phase of its
-//! membership. The agent stores each phase before it begins that phase, so the next start notices
-//! an interruption.
+//! membership. The agent saves each phase before it begins that phase. So after a crash, the next
+//! start knows which step was interrupted.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,11 +19,11 @@ pub enum Phase {
     None,
     /// The host is about to create a cluster.
     Bootstrapping,
-    /// About to start as a new member of an existing cluster.
+    /// The host is about to start as a new member of an existing cluster.
     Joining,
-    /// A member, voting or not.
+    /// The host is a member: a voter or a learner.
     Member,
-    /// About to leave.
+    /// The host is about to leave the cluster.
     Leaving,
 }
 
@@ -71,7 +71,8 @@ pub struct StateIdentity {
     /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
-    /// Every member has a member certificate, so our etcd requires one from the others.
+    /// Whether every member has a member certificate. If so, this host's etcd accepts only peers
+    /// that present such a certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
     /// The cluster options of the last start, without secrets. Earlier versions of quorate did not
@@ -128,8 +129,9 @@ impl StateIdentity {
         self.cluster_uuid.is_some() || self.phase != Phase::None
     }
 
-    /// The cluster options of the last start. If an earlier version did not store them, they are
-    /// derived from the stored URLs. `seeds` has the URLs of the last known voters.
+    /// The cluster options of the last start. Earlier quorate versions did not store the options;
+    /// in that case they are derived from the stored URLs. `seeds` has the URLs of the last known
+    /// voters.
     pub fn last_options(&self, seeds: &[String]) -> Vec<String> {
         if !self.options.is_empty() {
             return self.options.clone();
@@ -149,8 +151,8 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether etcd data with these member and cluster IDs belong to another state directory. An ID
-    /// that is not stored yet matches any data.
+    /// Whether etcd data with these member and cluster IDs belong to another state directory. Only
+    /// the IDs that this identity already has are compared.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

@@ -13,7 +13,8 @@ use super::{
 /// How long a check waits for a watch to report a change or an expired lease.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The `ttl` of the test leases. etcd grants no shorter lease with its default settings.
+/// The `ttl` of the test leases. This is the shortest lease that etcd grants with its default
+/// settings.
 const TTL: Duration = Duration::from_secs(2);
 
 /// Runs all checks on keys below `prefix`. The prefix must end in a slash and be unused.

@@ -18,7 +18,7 @@ const QUEUE: usize = 16;
 /// The first delay before a retry. It is short, since an election takes about a second.
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest delay before a retry, and so the longest time until a recovered store is noticed.
+/// The longest delay before a retry. A store that works again is noticed within this time.
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
 /// An event for the reader.
@@ -84,8 +84,9 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The store works, so send no `Lost` event. Still pause, so that a reader that is
-                // always too slow does not cause constant full reads.
+                // The watch fell behind, but the store works, so send no `Lost` event. Pause
+                // anyway: a reader that is always too slow would otherwise read all entries again
+                // and again.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };
@@ -142,8 +143,9 @@ impl Follower<'_> {
         Ok(revision + 1)
     }
 
-    /// Returns the changes since the last event. Reads all keys, but only the values that changed.
-    /// Returns `None` if the cluster is a different one or was reset to an earlier revision.
+    /// Returns the changes since the last event. Lists all keys, but fetches only the values that
+    /// changed. Returns `None` if the store now belongs to another cluster, or was reset to an
+    /// earlier revision.
     async fn missed_changes(&self, known: &ReportedEntries) -> Result<Option<Batch>, StoreError> {
         let there = self.store.keys(self.prefix).await?;
         if there.revision < known.revision || self.store.identity() != known.store {
@@ -154,8 +156,8 @@ impl Follower<'_> {
         let mut changes = Vec::new();
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
-            // Continue from the older revision, so that the watch reports all changes between the
-            // two reads.
+            // The keys and the values were read at different revisions. Continue from the older
+            // one, so that the watch reports all changes between the two reads.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }
@@ -196,7 +198,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// A store whose calls fail, or whose watches end early, as a test demands.
+    /// A store for tests, which can make its calls fail or its watches end early.
     #[derive(Default)]
     struct UnreliableStore {
         inner: MemoryStore,

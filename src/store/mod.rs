@@ -72,8 +72,8 @@ pub struct Batch {
 /// The results of a watch. Nothing follows after an error.
 pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 
-/// A condition of a transaction. Values cannot be compared: etcd treats every comparison with a
-/// missing key as false, whatever the operator (etcd-io/etcd#10566).
+/// A condition of a transaction. There is no variant that compares values. If the key is missing,
+/// etcd treats every comparison of its value as false, even "not equal" (etcd-io/etcd#10566).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
     /// The key does not exist.
@@ -115,8 +115,8 @@ pub struct Txn {
 pub struct Committed {
     /// Whether the conditions held and the writes were made.
     pub applied: bool,
-    /// Whether the transaction was sent more than once. Then `applied` can be `false` because an
-    /// earlier attempt succeeded and changed the compared keys.
+    /// Whether the transaction was sent more than once. If so, `applied` may be `false` although
+    /// the writes were made: an earlier attempt may have succeeded and changed the compared keys.
     pub repeated: bool,
     /// The revision of the store after the transaction.
     pub revision: i64,

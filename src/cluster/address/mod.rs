@@ -1,5 +1,5 @@
-//! Chooses the URLs that an agent listens on, advertises and joins through, and rejects URLs that
-//! would not work or would leave the store open to the network.
+//! Chooses the URLs that an agent listens on, the URLs that it advertises, and its seeds. Rejects
+//! URLs that would not work or would leave the store open to the network.
 
 use std::net::SocketAddr;
 
@@ -38,7 +38,7 @@ pub struct Typed<'a> {
     pub asks_for_tls: Option<&'static str>,
 }
 
-/// The URLs to listen on, to advertise, and to join through.
+/// The checked URLs of an agent: listen URLs, advertised URLs and seeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
     /// The URLs to listen on for clients. Host names in these URLs are not resolved yet.
@@ -101,7 +101,7 @@ pub fn choose_client(typed: Typed<'_>) -> Result<Addresses, StartError> {
     Ok(Addresses { listen_client, listen_peer, client, peer, seeds, tls })
 }
 
-/// Returns why TLS is needed: a flag, or the first URL with `https`.
+/// Returns the option that makes TLS necessary: a TLS flag, or else the first `https` URL.
 fn asks_for_tls(typed: &Typed<'_>) -> Option<String> {
     let lists =
         [typed.client, typed.peer, typed.advertise_client, typed.advertise_peer, typed.seeds];
@@ -110,8 +110,8 @@ fn asks_for_tls(typed: &Typed<'_>) -> Option<String> {
     typed.asks_for_tls.map(str::to_owned).or(url)
 }
 
-/// Rejects URLs without TLS that other machines can reach: anybody who reaches them could read and
-/// change the store.
+/// Rejects `http` URLs that other machines can reach, unless `insecure` is set. Anybody who reaches
+/// such a URL could read and change the store.
 fn refuse_open<'a>(urls: impl Iterator<Item = &'a Url>, insecure: bool) -> Result<(), StartError> {
     let mut open = urls.filter(|url| !url.tls && !insecure && !url.is_loopback());
     open.next().map_or(Ok(()), |url| Err(StartError::OpenNetwork { url: url.text.clone() }))

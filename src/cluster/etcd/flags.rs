@@ -1,5 +1,6 @@
-//! Flags of the etcd process, and the versions of etcd that understand them. A flag is set
-//! explicitly if its default differs between versions, or could create a cluster by accident.
+//! Command-line flags of the etcd process, and the etcd versions that support them. The agent sets
+//! a flag explicitly if its default differs between versions, or if the default could create a
+//! cluster by accident.
 
 use std::path::Path;
 
@@ -39,17 +40,19 @@ impl Version {
     }
 
     /// Whether an etcd of this version can join a cluster whose oldest member runs version
-    /// `oldest`. The same rule decides whether this version can use data that version `oldest`
-    /// wrote.
+    /// `oldest`. Also tells whether this version can open a data directory that was written by
+    /// `oldest`.
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }
 
-    /// Returns the intermediate version that an upgrade from `last` to this version needs, or
-    /// `None` if a direct upgrade works. Downgrades to an earlier minor version fail, and no minor
-    /// version can be skipped. If a 3.5 release before 3.5.26 promoted a learner, 3.6 still treats
-    /// that member as a learner (<https://github.com/etcd-io/etcd/issues/19557>). 3.7 requires
-    /// members of 3.6.11 or later.
+    /// Returns the version to install first when upgrading from `last` to this version, or `None`
+    /// if a direct upgrade works.
+    ///
+    /// etcd can neither skip a minor version nor downgrade to an earlier one. An upgrade to 3.6
+    /// needs 3.5.26 or later: otherwise 3.6 treats voters that were once learners as learners again
+    /// (<https://github.com/etcd-io/etcd/issues/19557>). An upgrade to 3.7 needs 3.6.11 or later on
+    /// all members.
     pub fn step_before(self, last: Version) -> Option<String> {
         const LAST_STEPS: [Version; 2] =
             [Version { major: 3, minor: 5, patch: 26 }, Version { major: 3, minor: 6, patch: 11 }];
@@ -84,8 +87,8 @@ impl std::fmt::Display for Version {
 pub enum Mode {
     /// etcd creates a cluster with one member.
     New,
-    /// etcd joins a cluster, or starts again with its data. This always needs a list of members:
-    /// without the list and without data, etcd would create a cluster.
+    /// etcd joins a cluster, or restarts with its data. The agent always passes a member list in
+    /// this mode. Without the list, an etcd that has lost its data would create a new cluster.
     Existing,
 }
 
@@ -96,8 +99,8 @@ pub struct Child<'a> {
     pub identity: &'a StateIdentity,
     /// Whether etcd creates a cluster.
     pub mode: Mode,
-    /// Whether etcd itself checks membership changes. etcd's check rejects some changes that
-    /// quorate allows, so adding a voter then takes 5 s.
+    /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). etcd then rejects
+    /// a change until all voters have been connected for 5 s, which delays each new voter.
     pub strict: bool,
     /// The size limit of etcd's data in bytes.
     pub quota: u64,
@@ -117,7 +120,7 @@ pub struct Child<'a> {
     pub tls: Option<&'a (Files, Files)>,
     /// The list of revoked certificates, if there is one.
     pub revoked: Option<&'a Path>,
-    /// Whether other members must have a member certificate.
+    /// Whether etcd accepts only peers whose certificate marks them as cluster members.
     pub members_only: bool,
 }
 
@@ -162,7 +165,8 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
         Mode::Existing if stored.is_empty() => ("existing", own),
         Mode::Existing => ("existing", stored.clone()),
     };
-    // This socket is in etcd's working directory, since absolute paths fail on 3.4.
+    // etcd also listens on a Unix socket. The socket's path is relative to etcd's working
+    // directory, since absolute paths fail on etcd 3.4.
     let mut listen_client = child.listen_client.to_vec();
     listen_client.push("unix://client:0".into());
     let token = child.identity.token.as_deref().unwrap_or_default();
@@ -219,17 +223,18 @@ fn certificates(side: &str, files: &Files) -> [String; 4] {
     ]
 }
 
-/// Whether etcd may see this environment variable. etcd would exit because of `ETCD_NAME`, and
-/// would silently use `ETCD_SNAPSHOT_COUNT`.
+/// Whether the agent passes this environment variable on to etcd. Most variables are dropped, since
+/// etcd reads its settings from them. For example, `ETCD_NAME` would make etcd exit, and
+/// `ETCD_SNAPSHOT_COUNT` would silently change its behaviour.
 pub fn keeps_variable(name: &str) -> bool {
     const KEPT: &[&str] =
         &["PATH", "HOME", "TMPDIR", "LANG", "GOMAXPROCS", "ETCD_UNSUPPORTED_ARCH"];
     KEPT.contains(&name)
 }
 
-/// Returns the list of members for the flags of a joining member. The joining member is listed
-/// under its name, and the other members under their IDs. The list includes members that have not
-/// started yet.
+/// Returns the `--initial-cluster` list for a joining member. The joining member is listed under
+/// its name, and the other members under their IDs. The list includes members that have not started
+/// yet.
 pub fn initial_cluster<'a>(
     members: impl IntoIterator<Item = (u64, &'a [String])>,
     own: (u64, &str),

@@ -1,5 +1,5 @@
-//! Meaning of etcd's log lines. Exit codes are of no use here: etcd exits with 0 after it was
-//! removed from the cluster, and with 1 after nearly every other failure.
+//! Classifies etcd's log lines, to find out why etcd has exited. The exit code does not tell: etcd
+//! exits with 0 after it was removed from the cluster, and with 1 after nearly every other failure.
 
 use serde::Deserialize;
 
@@ -32,7 +32,7 @@ pub enum Class {
     Usage,
 }
 
-/// Texts in log lines, in lower case, with their meaning. The first match counts.
+/// Phrases to search for in log lines, in lower case, each with its class. The first match wins.
 const PHRASES: &[(&str, Class)] = &[
     ("member count is unequal", Class::StaleList),
     ("error validating peerurls", Class::StaleList),
@@ -104,8 +104,8 @@ pub fn read(text: &str) -> Line {
     }
 }
 
-/// Returns the line that explains an exit: the last line with a known class other than `Slow` and
-/// `Foreign`. Without such a line, returns the last error.
+/// Returns the log line that explains why etcd exited. This is the last line that has a class,
+/// ignoring `Slow` and `Foreign`. If no line has such a class, returns the last error line.
 pub fn cause(lines: &[Line]) -> Option<&Line> {
     let telling =
         |line: &&Line| line.class.is_some_and(|c| c != Class::Slow && c != Class::Foreign);

@@ -6,16 +6,18 @@ use sha2::{Digest, Sha256};
 
 use crate::cluster::time;
 
-/// How many snapshots are kept in a state directory. Requested and automatic ones count separately.
+/// How many snapshots are kept in a state directory. The limit applies separately to manual and to
+/// automatic snapshots.
 pub const KEPT: usize = 5;
-/// The reason in the name of a snapshot that a person requested.
+/// The word in a file name that marks a manually requested snapshot.
 pub const ASKED: &str = "asked";
-/// How many bytes on the disk stay free for etcd. etcd's write-ahead log grows in files of 64 MiB,
-/// and etcd exits if it cannot write the next file.
+/// How many bytes of disk space snapshots must leave free for etcd. etcd's write-ahead log grows in
+/// files of 64 MiB, and etcd exits if it cannot write the next file.
 pub const RESERVE: u64 = 256 << 20;
 /// The interval between two snapshots of a host, in seconds.
 pub const EVERY: u64 = 6 * 3600;
-/// How long a host waits before its first snapshot, in seconds: a new cluster has little to lose.
+/// How long a host waits before its first snapshot, in seconds. A new cluster holds little data, so
+/// the first snapshot is not urgent.
 pub const FIRST: u64 = 600;
 /// The shortest time between two snapshots, in seconds.
 const SHORTEST: u64 = 3600;
@@ -65,8 +67,8 @@ fn by_age(names: &[String]) -> (Vec<&String>, Vec<&String>) {
     (names(asked), names(automatic))
 }
 
-/// Returns the names to remove, so that only the newest remain. Automatic snapshots never replace
-/// those that a person requested.
+/// Returns the names of the old snapshots to delete. Manual and automatic snapshots are counted
+/// separately, so automatic snapshots never push out a manual one.
 pub fn surplus(names: &[String]) -> Vec<String> {
     let (asked, automatic) = by_age(names);
     let oldest = |all: Vec<&String>| {
@@ -76,8 +78,8 @@ pub fn surplus(names: &[String]) -> Vec<String> {
     [oldest(asked), oldest(automatic)].concat()
 }
 
-/// Returns the names to remove so that `missing` more bytes are free, given the size of each file.
-/// It selects only automatic snapshots, the oldest first, and never the newest `least` snapshots.
+/// Returns the names of the snapshots to delete in order to free `missing` bytes. Only automatic
+/// snapshots are selected, the oldest first. The newest `least` automatic snapshots always stay.
 pub fn make_room(sizes: &[(String, u64)], missing: u64, least: usize) -> Vec<String> {
     let names: Vec<String> = sizes.iter().map(|(name, _)| name.clone()).collect();
     let (_, automatic) = by_age(&names);
@@ -101,13 +103,12 @@ pub fn due_in(names: &[String], now: u64) -> u64 {
     next_in(names, now, 0, (0, 1))
 }
 
-/// Returns the seconds until the next snapshot on the voter at position `rank` among all voters.
-/// The voters take turns. Otherwise all of them would be busy, and would fill their disks, in the
-/// same minute.
+/// Returns the seconds until this voter's next snapshot. `rank` is the voter's position in the list
+/// of voters. The voters take turns, so that they are not all busy or out of disk space at once.
 ///
-/// `age` is how many seconds the agent has run. The schedule uses `age` if there is no snapshot, or
-/// if all snapshots are dated in the future. So snapshots continue even if the clock was ahead for
-/// a while.
+/// `age` is how many seconds the agent has run. The delay is computed from `age` if there is no
+/// snapshot yet. Snapshots that are dated in the future are ignored, so a clock that was wrong for
+/// a while does not stop the schedule.
 pub fn next_in(names: &[String], now: u64, age: u64, (rank, voters): (usize, usize)) -> u64 {
     let (rank, voters) = (rank as u64, (voters as u64).max(1));
     let newest = names.iter().filter_map(|name| Some(parse(name)?.0)).filter(|at| *at <= now).max();
@@ -145,8 +146,8 @@ impl Check {
 
     /// Whether the snapshot is complete and its hash correct.
     pub fn whole(self) -> bool {
-        // The database consists of whole pages. Unless the size equals whole pages plus the hash,
-        // the file is incomplete.
+        // The database's size is a multiple of 512 bytes, and the hash follows the database. So a
+        // file of any other size is incomplete.
         self.bytes % 512 == HASH as u64 && self.hash.finalize().as_slice() == self.tail
     }
 }

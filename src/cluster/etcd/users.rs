@@ -1,11 +1,11 @@
 //! Users and roles of etcd: the keys that each host may write once authentication is enabled.
 //!
-//! Every host has an etcd user, named as in the host's certificate. All hosts read everything and
-//! write the values of `kv`. Each host also writes its own keys, and exports of the kinds and
-//! channels that were granted to it. Voters act as `root`, since they have the data and the CA's
-//! key anyway.
+//! Every host has an etcd user, whose name is the name in the host's certificate. Every host may
+//! read all keys, and may write the values of `kv` resources. A host may also write its own
+//! records, and its exports for the resource kinds and channels that were granted to it. Voters act
+//! as `root`, since they have etcd's data and the CA's key anyway.
 //!
-//! Each prefix ends in a slash, so that a right for `h1` does not cover `h10`.
+//! Each key prefix ends in a slash, so that a permission for `h1` does not cover `h10`.
 
 use std::collections::BTreeSet;
 
@@ -20,10 +20,10 @@ pub const ROOT: &str = "root";
 /// The role with the rights that every host has.
 pub const SHARED: &str = "quorate";
 
-/// The role of all deployers.
+/// The etcd role of deployers: people or programs that may run `quorate deploy` without an agent.
 pub const DEPLOYER: &str = "quorate-deployer";
 
-/// A channel and a kind that a host may export.
+/// An export channel and a resource kind. Hosts get the right to export for each such pair.
 pub type Slot = (String, String);
 
 /// The store key of the [`AuthRecord`].
@@ -31,7 +31,7 @@ pub fn key() -> String {
     format!("{PREFIX}auth")
 }
 
-/// `auth`: the authentication settings of the cluster.
+/// The record under the key `auth`: the authentication settings of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthRecord {
     /// The format version of the record.
@@ -42,8 +42,8 @@ pub struct AuthRecord {
     pub by: String,
     /// Seconds since 1970, for display only.
     pub at: u64,
-    /// Channels that hosts get rights for, in addition to the channels that agents find by
-    /// themselves.
+    /// Additional export channels that hosts may write to (`--channel`). Channels that are in use
+    /// or appear in the export policy are always allowed.
     #[serde(default)]
     pub channels: BTreeSet<String>,
 }
@@ -79,7 +79,7 @@ impl Right {
     }
 }
 
-/// The role of a single host.
+/// Returns the name of the etcd role that holds the rights of `host` alone.
 pub fn role_of(host: &str) -> String {
     format!("{SHARED}-host-{host}")
 }

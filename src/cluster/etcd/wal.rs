@@ -22,11 +22,12 @@ pub struct WalEnd {
     pub index: u64,
 }
 
-/// The type of a record with IDs.
+/// The record type that holds the member ID and the cluster ID.
 const METADATA: u64 = 1;
-/// The type of a record of the raft state. Every log begins with one.
+/// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
-/// How many records to search for the IDs. In every log, one record with a checksum comes first.
+/// How many records to search for the IDs. The IDs are not in the first record, which always holds
+/// a checksum.
 const LOOKED_AT: usize = 4;
 
 /// Reads the IDs from the start of a log. Returns `None` if there are none.

@@ -1,5 +1,6 @@
-//! Opens, continues and closes tickets. A ticket is the record of one membership change. Only the
-//! list of members shows whether a change was made, since the answer to the request may be lost.
+//! Opens, continues and closes tickets. A ticket is the record of one membership change in the
+//! store. etcd's response to a change request can be lost, so the controller checks the member list
+//! to learn whether the change was made.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ pub const CALLED_OFF: &str = "called off";
 /// The next step of an open ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TicketOutcome {
-    /// The change was made: close the ticket, and nominate the host of a new member.
+    /// The change was made, so close the ticket. If a member was added, the value is the nomination
+    /// that tells its host to start etcd.
     Done(Option<NominateRecord>),
     /// The change is no longer possible or allowed.
     CallOff,
@@ -61,8 +63,9 @@ pub fn ticket(
     })
 }
 
-/// Returns the ticket that directly follows a promotion, if more voters are needed. The result of
-/// the promotion is known, so this needs no new check of the cluster.
+/// Returns the ticket that adds the next learner right after a promotion, if more voters are
+/// needed. The state after the promotion is predictable, so the controller need not read the
+/// cluster again.
 pub fn next(
     promotion: &ChangeRecord,
     seen: &Topology,
@@ -78,8 +81,8 @@ pub fn next(
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
     // A ticket's number is the store revision at which the controller read the cluster. The
-    // promotion already has that number, so this ticket gets the next one. No later ticket can
-    // collide with it, because the promotion raises the revision by at least two.
+    // promotion's ticket already has that number, so this ticket gets the number plus one. Later
+    // tickets get higher numbers, because the promotion raises the revision by at least two.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 
@@ -115,7 +118,8 @@ pub fn judge(
     TicketOutcome::Order
 }
 
-/// Creates the nomination of an added host, with the list of all members.
+/// Creates the nomination: the record that tells an added host to start etcd. The nomination
+/// includes the list of all members.
 pub fn order(
     seen: &Topology,
     ticket: &ChangeRecord,
@@ -138,8 +142,9 @@ pub fn order(
     }
 }
 
-/// Returns the additional records to write when a ticket is closed: the nomination of a new member,
-/// or a pause for a host that failed to join. A promotion clears the host's earlier failures.
+/// Returns the additional records to write when a ticket is closed. A new member gets its
+/// nomination, and a host that failed to join gets a waiting period. A promotion clears the host's
+/// earlier failures.
 pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRecord>) -> Closing {
     let failure = RemovalReason::FAILURES.into_iter().any(|lost| lost.why() == ticket.why);
     let quarantine = (ticket.kind == ChangeKind::Remove && failure).then(|| {

@@ -1,6 +1,6 @@
 //! The controller's explanation of the cluster's state and of why it makes no further change. The
-//! explanation is stored for the other hosts, since only the controller knows how long a voter has
-//! not answered.
+//! controller writes the explanation to the store. Other hosts cannot compute it, since only the
+//! controller knows how long a voter has been unreachable.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,11 @@ use crate::cluster::records::keys;
 use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
-/// The record at [`crate::cluster::records::keys::decision`]. The controller writes it when there
-/// is nothing to do, and the situation or the reasons have changed.
+/// The record at [`crate::cluster::records::keys::decision`]. The controller writes it only while
+/// no membership change is due, and only if its content has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// [`crate::cluster::records::keys::VERSION`]
+    /// The format version ([`crate::cluster::records::keys::VERSION`]).
     pub v: u32,
     /// The host of the controller.
     pub by: String,
@@ -62,19 +62,20 @@ impl Explanation {
     /// Creates the explanation from the input and the decision of the controller `by`.
     pub fn new(by: &str, term: u64, at: u64, seen: &DecisionInput, decision: &Decision) -> Self {
         let mut seen = seen.clone();
-        // Clear the log index, or every write to the store would change the explanation.
+        // Clear the voters' raft log indexes. Otherwise every write to the store would change the
+        // explanation.
         seen.voters.iter_mut().for_each(|voter| voter.index = 0);
         Explanation { v: keys::VERSION, by: by.into(), term, at, seen, held: held(decision) }
     }
 
-    /// Repeats the decision on the stored input, with the rules of this version.
+    /// Recomputes the reasons from the stored input, using the rules of this quorate version.
     pub fn again(self) -> Explanation {
         let held = held(&decide(&self.seen));
         Explanation { held, ..self }
     }
 
-    /// Whether no host is joining. A ready learner does not count as joining, since the controller
-    /// has decided not to promote it for now.
+    /// Whether no host is joining. A ready learner does not count as joining: the controller has
+    /// decided that it stays a learner for now.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -8,7 +8,8 @@ use super::explanation;
 use crate::cluster::quorum::Votes;
 use crate::ident::counted;
 
-/// The largest number of steps. No useful plan is longer, and the decisions never form a cycle.
+/// The maximum number of steps in a plan. This is only a safeguard: real plans are shorter, and the
+/// decisions never form a cycle.
 const STEPS: usize = 64;
 
 /// A plan, with the numbers of voters before and after it.
@@ -79,7 +80,8 @@ fn obey(now: &mut DecisionInput, action: Action, fresh: u64) {
         Action::Promote { id } => *now = now.promoted(id),
         Action::Remove { id, .. } => {
             let gone = now.voters.iter().find(|one| one.id == id);
-            // A surplus voter becomes a spare again, as the last in the queue.
+            // A removed voter that is healthy becomes a spare again. It is the last in line for a
+            // vote.
             let spare = gone.filter(|one| one.up && !one.leaving);
             let spare = spare.map(|one| SpareHost {
                 since: u64::MAX,
@@ -109,14 +111,14 @@ pub fn size(text: &str) -> Result<u16, String> {
         Ok(n @ 1..=7) => Ok(n),
         Ok(n) => Err(format!(
             "{n} voters are slower than 7 and hardly safer, since each write waits for more than \
-             half of them; other hosts use the cluster without a vote"
+             half of them; choose at most 7 (further hosts can use the cluster without a vote)"
         )),
         Err(_) => Err("expected a number of voters from 1 to 7".to_owned()),
     }
 }
 
-/// Explains why an even number of voters does not raise the failure tolerance, and how many hosts
-/// vote instead.
+/// Returns a note if the desired size `n` is even: `n` voters tolerate no more failures than
+/// `n - 1`. `to` is the number of voters that the cluster will really have.
 pub fn even(n: u16, to: usize) -> Option<String> {
     let odd = n.checked_sub(1).filter(|odd| n.is_multiple_of(2) && *odd > 0)?;
     let lose = Votes { voters: n.into(), up: n.into() }.tolerance();
@@ -128,8 +130,8 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     Some(format!("{n} voters tolerate {failures}, the same as {odd}; {instead}"))
 }
 
-/// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. All
-/// hosts that vote or could vote count as available, as in the controller's decisions.
+/// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. Like
+/// the controller, this counts the voters and all hosts that could become voters.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;

@@ -1,8 +1,8 @@
 //! Keeps the store below its quota, and makes room when it is full.
 //!
-//! A full store is compacted and defragmented. If it fills up again soon, the second compaction
-//! removes all history. After that, the controller only logs a warning, since a person has to find
-//! out what fills the store.
+//! The controller cleans up a full store by compacting and defragmenting it. If the store soon
+//! fills up again, a second cleanup removes all history. After that, the controller only logs a
+//! warning, since an operator has to find out what fills the store.
 
 use std::time::Duration;
 
@@ -10,10 +10,11 @@ use crate::cluster::topology::Member;
 
 /// The store's size at which a warning is logged, in percent of the quota.
 const WARN_PERCENT: u64 = 80;
-/// If the data of every member are below this percentage of the quota, any remaining NOSPACE alarm
-/// can be cleared.
+/// After a cleanup, remaining NOSPACE alarms are cleared if every member uses less than this
+/// percentage of the quota.
 const ROOM_PERCENT: u64 = 97;
-/// How many bytes a defragmentation must free to be worth pausing a member.
+/// The minimum number of bytes that a defragmentation must free. Smaller gains are not worth it,
+/// because a member does not answer while it is defragmented.
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
@@ -23,7 +24,8 @@ const CURED: Duration = Duration::from_secs(600);
 /// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
 /// cleanup must not be retried at once.
 const AGAIN: Duration = Duration::from_secs(5);
-/// How many revisions a cleanup keeps for watches. It never keeps more than half of all revisions.
+/// How many old revisions a cleanup keeps, so that watches can catch up. A cleanup never keeps more
+/// than half of all revisions.
 const KEPT: i64 = 1_000;
 
 /// The space that a member uses.
@@ -71,7 +73,8 @@ pub struct SpaceUsage {
 }
 
 impl SpaceUsage {
-    /// Whether all members have enough room, so that their alarms would not return at once.
+    /// Whether all members have enough free space. Otherwise a cleared NOSPACE alarm would be
+    /// raised again at once.
     fn has_room(&self) -> bool {
         let limit = self.quota.saturating_mul(ROOM_PERCENT);
         !self.members.is_empty()
@@ -97,7 +100,8 @@ pub enum Step {
 pub struct SpacePlan {
     /// The steps in their order. If one fails, the later ones are skipped.
     pub steps: Vec<Step>,
-    /// A warning, unless the same warning was already returned.
+    /// A warning to log; `None` if there is none, or if the previous check returned the same
+    /// warning.
     pub warning: Option<String>,
 }
 
@@ -108,8 +112,8 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// The values of `cured` and `drained` before the last cleanup, to restore if that cleanup
-    /// fails.
+    /// The values of `cured` and `drained` before the last cleanup. They are restored if that
+    /// cleanup fails.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,
@@ -177,8 +181,8 @@ impl SpaceHistory {
     }
 }
 
-/// Returns the note about space that every host shows in its status. The controller's warning
-/// appears only in the log of its own host.
+/// Returns a note for this host's status if the store is full or nearly full. Every host computes
+/// the note itself, because the controller's warning appears only in the controller's log.
 pub fn notice(quota: u64, members: &[Member]) -> Option<String> {
     let full = members.iter().filter_map(|one| one.status.as_ref()).any(|status| status.full);
     let usage: Vec<Usage> = members.iter().filter_map(Usage::of).collect();
@@ -212,8 +216,8 @@ fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
     leader_last(sight).into_iter().find(wastes)
 }
 
-/// Returns the step that frees the space of this member. Returns `None` unless the cluster can lose
-/// a voter, since a member does not answer during defragmentation.
+/// Returns the next step to defragment this member. A member does not answer during
+/// defragmentation, so the result is `None` if the cluster tolerates no failure.
 fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
     if sight.tolerance < 1 {
         return None;

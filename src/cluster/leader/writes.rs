@@ -1,7 +1,8 @@
 //! Builds the conditional transactions that write the cluster's keys.
 //!
-//! If the condition no longer holds, the writer reads again. Each write of the controller checks
-//! that it still holds the controller role, so a former controller cannot write.
+//! If a transaction's condition fails, the caller reads the keys again. Each transaction of the
+//! controller requires that the agent still holds the controller role, so a former controller
+//! cannot write.
 
 use super::explanation::Explanation;
 use crate::cluster::records::keys;
@@ -15,7 +16,8 @@ use crate::store::{Compare, LeaseId, Op, Txn};
 /// How many keys one transaction removes at most. etcd allows 512 operations.
 pub const SWEEP: usize = 64;
 
-/// A host's claim to its name. Writes that need the claim check that its revision is unchanged.
+/// An agent's claim to its host name, stored under the key `host/H`. A transaction that needs the
+/// claim checks that the revision of this key is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NameClaim {
     /// The claim's lease.
@@ -30,7 +32,7 @@ impl NameClaim {
     }
 }
 
-/// The claim to the role of the controller: the revision of `controller`.
+/// An agent's claim to the controller role, identified by the revision of the key `controller`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderClaim {
     /// The revision.
@@ -70,9 +72,9 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Claims a host's name. `seen` is the revision of the claim that an earlier run left behind. The
-/// caller must check that both runs have the same instance ID. The claim also ends a planned
-/// absence.
+/// Claims a host's name, and ends the host's planned absence. `seen` is the revision of the claim
+/// that an earlier run of the agent left behind. The caller must check that both runs have the same
+/// instance ID.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {
@@ -92,10 +94,12 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Requests that a member leaves, on behalf of its own host or a person. `seen` is the revision of
-/// `host/H` that the request's instance ID was read from, or `None` if the host has no claim. The
-/// transaction also deletes the host's offer to run etcd, so that the controller does not add the
-/// host again.
+/// Writes a request that the member of `host` leaves. The request can come from the host itself or
+/// from an operator. The transaction also deletes the host's offer to run etcd, so that the
+/// controller does not add the host again.
+///
+/// The caller takes the instance ID in `wish` from the host's name claim (`host/H`). `seen` is the
+/// revision of that claim, or `None` if the host has no claim.
 pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(PerHost::Host.of(host), seen)],
@@ -106,9 +110,9 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Requests the removal of a member whose data are lost. Only the agent with the name claim can
-/// write this, so a copy of its state directory cannot remove the member. The old nomination and
-/// offer are deleted, so that they are not used again.
+/// Requests the removal of a member whose data are lost. Only the agent that holds the name claim
+/// can write the request, so an agent with a copied state directory cannot remove the member. The
+/// host's old nomination and its offer to run etcd are deleted, so that they are not used again.
 pub fn disk_lost(host: &str, wish: &LeaveRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -138,9 +142,9 @@ pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Claims the role of the controller, if the existing claim is still at revision `seen`. The agent
-/// on the leader's host may take the role from any other agent. The earlier controller can then
-/// write nothing more.
+/// Claims the controller role, if the existing claim is still at revision `seen`. The agent on the
+/// leader's host may take the role from any other agent. All later writes of the previous
+/// controller fail.
 pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     Txn {
         when: vec![unchanged(keys::controller(), seen)],
@@ -148,8 +152,8 @@ pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> 
     }
 }
 
-/// Releases the claim to the role of the controller, so that the next controller notices the
-/// release at once.
+/// Gives up the controller role by deleting its key, so that the next controller can take over at
+/// once.
 pub fn release(fence: LeaderClaim) -> Txn {
     Txn { when: vec![fence.holds()], then: vec![Op::Delete { key: keys::controller() }] }
 }
@@ -169,7 +173,7 @@ pub struct Closing {
     pub order: Option<NominateRecord>,
     /// The record of the new member's public key.
     pub noted: Option<(u64, MemberRecord)>,
-    /// The pause of a host that failed to join.
+    /// The waiting period for a host that failed to join.
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so its earlier failures no longer count.
     pub absolved: bool,
@@ -210,8 +214,8 @@ pub fn notes(members: &[(u64, MemberRecord)], fence: LeaderClaim) -> Option<Txn>
     (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })
 }
 
-/// Replaces the voters' URLs, if their record is still at revision `seen`. Returns `None` for an
-/// empty list, which would cut off all hosts.
+/// Replaces the voters' client URLs, if their record is still at revision `seen`. Returns `None`
+/// for an empty list, since hosts could then no longer find the cluster.
 pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) -> Option<Txn> {
     let when = vec![fence.holds(), unchanged(keys::endpoints(), seen)];
     let then = vec![put(keys::endpoints(), keys::write(list), None)];
@@ -226,8 +230,8 @@ pub fn explanation(explanation: &Explanation, fence: LeaderClaim) -> Txn {
     }
 }
 
-/// Removes obsolete keys: nominations and requests of former members, and old history. It removes
-/// at most [`SWEEP`] keys at once, and returns `None` if there are none.
+/// Removes obsolete keys: nominations and leave requests of former members, and old history
+/// records. One transaction removes at most [`SWEEP`] keys. Returns `None` if `keys` is empty.
 pub fn sweep(keys: impl IntoIterator<Item = String>, fence: LeaderClaim) -> Option<Txn> {
     let then: Vec<Op> = keys.into_iter().take(SWEEP).map(|key| Op::Delete { key }).collect();
     (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })

@@ -1,6 +1,6 @@
-//! Selects the next step when etcd has exited by itself. The agent abandons its member only if
-//! other members have its data. If only a person can solve the problem, etcd is restarted after
-//! long pauses.
+//! Selects the next step when etcd has exited by itself. The agent discards its etcd member only if
+//! other members have a copy of the data. If the problem needs an operator, the agent keeps
+//! restarting etcd, with long pauses.
 
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
@@ -37,7 +37,8 @@ pub struct EtcdExit {
 pub enum AfterExit {
     /// Start etcd again after a pause.
     Again,
-    /// Archive the data and offer to join again. The value is the reason, for the archive's name.
+    /// Archive the data and offer to join again. The value is the reason, which becomes part of the
+    /// archive's name.
     Rejoin(&'static str),
     /// The member cannot come back: ask for its removal, then offer to join as a new member.
     GiveUp,
@@ -52,9 +53,10 @@ pub fn next(end: EtcdExit) -> AfterExit {
     let member = matches!(end.phase, Phase::Member | Phase::Leaving);
     match end.cause {
         Cause::Logged(Class::Removed) => AfterExit::Rejoin("removed"),
-        // A joining member has no data of its own, and keeps other hosts from joining. So the host
-        // abandons this member and asks to join again. This also applies to a version error, since
-        // etcd reports the same error if the member that it contacted was merely down.
+        // A joining member has no data that could be lost, and it blocks other hosts from joining.
+        // So after a failure, the host discards this member and asks to join again. A version error
+        // is treated like any other failure here: etcd also reports a version error if the member
+        // that it contacted was down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
@@ -78,8 +80,8 @@ pub struct Streak {
 }
 
 impl Streak {
-    /// Counts an exit. Returns how many there were in a row for this reason. If etcd was `healthy`
-    /// before, the count starts again.
+    /// Counts an exit, and returns the number of consecutive exits with this cause. The count
+    /// restarts if etcd was `healthy` before this exit.
     pub fn count(&mut self, cause: Cause, healthy: bool) -> u32 {
         if healthy || self.last != Some(cause) {
             self.times = 0;

@@ -1,9 +1,9 @@
 //! The membership of one host as a state machine: find the cluster, offer to join, start etcd, run
 //! as a member, and start over after a removal.
 //!
-//! The I/O layer (`shell`) reports events and carries out commands. At most one command awaits its
-//! result at a time. The result arrives as an event, unless a later command has replaced the
-//! pending command.
+//! The I/O layer (`shell`) reports events and carries out commands. The state machine waits for the
+//! result of at most one command at a time. The result arrives as an event. If a later command
+//! replaces the pending command, no result arrives for the replaced one.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub struct Health {
     pub learner: bool,
 }
 
-/// The nomination of this host as a member.
+/// A nomination: the controller's message that it has added this host as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nomination {
     /// The number of the change that added the member.
@@ -40,8 +40,8 @@ pub struct Nomination {
     pub member: u64,
 }
 
-/// An event for the state machine. It may come with a text for people, which [`Wording::Heard`]
-/// refers to.
+/// An event for the state machine. Some events come with a message for the operator. A command can
+/// refer to that message with [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The agent has selected its first step.
@@ -57,14 +57,15 @@ pub enum Event {
     Done,
     /// The current command has failed, and may be tried again.
     Failed,
-    /// The state directory cannot be written. The text says why.
+    /// The state directory cannot be written. The event's message says why.
     Refused,
-    /// No member answers yet. The text says which members were tried and why they failed. The
-    /// current command continues.
+    /// No member answers yet. The event's message says which members were tried and why they
+    /// failed. The current command continues.
     Silent,
     /// A member rejects this host, or belongs to another cluster. The current command continues.
     Barred,
-    /// The name claim was lost or renewed. The offer to run etcd expires with the old claim.
+    /// This host's name claim was lost or created again. The host's offer to run etcd expires with
+    /// the old claim.
     Claim,
     /// The current nomination of this host.
     Order(Option<Nomination>),
@@ -77,13 +78,13 @@ pub enum Event {
     },
     /// etcd has exited.
     ChildEnded {
-        /// The reason. The text is etcd's last log line.
+        /// Why etcd exited. The event's message is etcd's last log line.
         cause: Cause,
         /// The other voters have a quorum without this member.
         others: bool,
     },
-    /// The other members have a quorum, and their list does not contain our member. Our etcd has
-    /// not noticed its removal.
+    /// The other members have a quorum, but their member list lacks this host's member. So the
+    /// member was removed, and its etcd has not noticed.
     Unlisted,
     /// Time has passed.
     Time,
@@ -96,11 +97,11 @@ pub enum Wording {
     Nothing,
     /// This text.
     Text(&'static str),
-    /// The text that came with the event.
+    /// The message that came with the event.
     Heard,
-    /// The reason why this host has no etcd, if it should have one.
+    /// Why this host has no usable etcd program, unless it is not meant to run etcd.
     NoEtcd,
-    /// The text that came with the event, with a note that a person has to solve the problem.
+    /// The message that came with the event, plus a note that an operator has to solve the problem.
     Mend {
         /// The version of etcd is not compatible with the cluster.
         version: bool,
@@ -109,7 +110,7 @@ pub enum Wording {
     },
 }
 
-/// The step that follows an event, for the log.
+/// The agent's next step after a failure, as reported in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Follows {
     /// The cluster is created again with new data.
@@ -122,7 +123,7 @@ pub enum Follows {
     GiveUp,
 }
 
-/// A command for the shell.
+/// A command for the I/O layer (`shell`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Report this role from now on.
@@ -133,21 +134,23 @@ pub enum Command {
     Kill,
     /// Add our own etcd to the endpoints of the store.
     UseOwn,
-    /// Ask all known hosts until the cluster answers, and check that this host belongs to that
-    /// cluster.
+    /// Contact all known hosts until a member answers. Then check that the member belongs to this
+    /// host's cluster.
     Seek,
     /// Write the offer to run etcd, and retry until the store accepts it.
     Offer {
-        /// When the host made its first offer. The longest waiting host comes first.
+        /// When the host made its first offer. The controller prefers the host that has waited
+        /// longest.
         since: Duration,
         /// How many seconds the host asks to wait before it is nominated.
         not_before: u64,
     },
-    /// Archive old data, create the UUID and the token, and store the phase `bootstrapping`.
+    /// Archive old data, generate the cluster's UUID and `--initial-cluster-token`, and store the
+    /// phase `bootstrapping`.
     Found,
     /// Archive old data, and store the nomination and the phase `joining`.
     Follow,
-    /// Ask another voter to correct our URLs in the list of members, if they are wrong.
+    /// If this host's URLs in the member list are outdated, ask another voter to correct them.
     Readdress,
     /// Start etcd.
     Spawn(Mode),
@@ -159,27 +162,27 @@ pub enum Command {
         /// The member has a vote.
         votes: bool,
     },
-    /// Correct our URLs in the list of members through our own etcd.
+    /// Correct this host's URLs in the member list, through this host's own etcd.
     Correct,
-    /// Archive the data with this reason, and keep the identity.
+    /// Archive etcd's data under this reason, but keep `identity.json` as it is.
     Clear(&'static str),
-    /// Archive the data with this reason, and forget the membership.
+    /// Archive etcd's data under this reason, and delete the membership from `identity.json`.
     Archive(&'static str),
-    /// Request the removal of our old member with this reason, and retry until the store accepts
-    /// the request.
+    /// Request the removal of this host's old member, giving this reason. Retry until the store
+    /// accepts the request.
     GiveUp(&'static str),
 }
 
 impl Command {
-    /// Whether the command runs until an event reports its result.
+    /// Whether the command has a result, which arrives later as an event.
     pub fn has_outcome(self) -> bool {
         use Command::{Kill, Say, Tell, UseOwn};
         !matches!(self, Say(..) | Tell(..) | Kill | UseOwn)
     }
 }
 
-/// How often to probe our etcd. When the variant changes, the first probe runs at once. Later
-/// probes follow at intervals.
+/// How often to probe this host's etcd. After a switch to another variant, the first probe runs at
+/// once. Later probes follow at intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeTiming {
     /// etcd is starting.

@@ -90,7 +90,8 @@ fn first_host_creates_a_cluster_and_votes() {
     assert_eq!((one.looks(), one.step(seconds(1), LED)), (None, vec![]), "one after the other");
     assert_eq!(one.step(seconds(1), Done), []);
     assert_eq!(one.step(seconds(1), LED), [&VOTES[..], &[Correct]].concat());
-    // When etcd starts again, it no longer creates a cluster.
+    // After a restart, etcd runs as a member of the existing cluster and does not create another
+    // one.
     let again = one.step(seconds(2), ended(Cause::Unknown));
     assert_eq!(again, [Say(Role::Starting, Heard)]);
     let until = one.until().expect("a pause");
@@ -147,7 +148,7 @@ fn useless_etcd_is_stopped_and_the_start_repeated() {
         (Phase::Joining, 5, look(false, true, false), Heard, GiveUp("failed")),
         (Phase::Bootstrapping, 15, Time, Text(late), Clear("unfounded")),
         (Phase::Bootstrapping, 5, look(false, true, false), Heard, Clear("unfounded")),
-        // Another etcd at a member's port does not cause the member's data to be archived.
+        // If a foreign etcd answers on a member's port, the member keeps its data.
         (Phase::Member, 5, look(false, true, false), Heard, Readdress),
         (Phase::Leaving, 5, look(false, true, false), Heard, Readdress),
     ] {
@@ -202,7 +203,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(one.step(seconds(1), Unlisted), [removed, Archive("removed")]);
         assert_eq!(one.step(seconds(1), Done), [Seek], "the pending command is dropped");
-        // While etcd is being spawned, the event is ignored. The next check repeats it.
+        // While etcd is being spawned, the event is ignored. The next check reports the removal
+        // again.
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
@@ -344,7 +346,7 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // The attempt that could not be cancelled does not count as a failure.
+    // The first join, whose cancellation got no answer, does not count as a failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());
@@ -468,7 +470,7 @@ fn failed_write_is_repeated_before_other_commands() {
     let (mut one, _) = begun(Start::Spawn, Phase::Joining);
     assert_eq!(one.step(seconds(1), Refused), [blocked]);
     assert_eq!(one.step(seconds(11), Time), STARTS);
-    // If the IDs of an etcd cannot be stored, that etcd must not continue.
+    // If the cluster ID and member ID cannot be saved, etcd must not keep running.
     let mut one = starting(Phase::Joining);
     assert_eq!(tell(&mut one, 1, &[LED, Refused]), [blocked, Kill]);
     assert_eq!(one.step(seconds(2), ended(Cause::Signal)), []);

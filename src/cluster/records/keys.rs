@@ -1,8 +1,8 @@
 //! The keys of the cluster in the store, and the JSON records stored under them.
 //!
-//! Parsing returns `None` for a record that this version cannot read. Only fields that were added
-//! in later versions have defaults. Records hold no deadlines as times of day, since clocks of
-//! hosts differ. Instead, records hold numbers of seconds, which count from when a host first sees
+//! Parsing returns `None` for a record that this quorate version cannot read. A field has a default
+//! only if older versions did not write it. Deadlines are not stored as times of day, since the
+//! clocks of hosts differ. A deadline is a number of seconds, counted from when a host first sees
 //! the record. [`crate::cluster::leader::writes`] shows which host writes which record.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub fn cluster() -> String {
     format!("{PREFIX}cluster")
 }
 
-/// The desired size.
+/// The key of the desired number of voters.
 pub fn size() -> String {
     format!("{PREFIX}size")
 }
@@ -102,13 +102,14 @@ pub enum PerHost {
     Leave,
     /// A planned absence of a host.
     Away,
-    /// The pause of a host that failed to join.
+    /// The waiting period of a host that failed to join.
     Quarantine,
     /// A person's command to a host's agent, such as a restart.
     Order,
     /// The public keys of the certificates that were issued to a host.
     Issued,
-    /// An operator's settings for a host. The code that exchanges exports writes this key.
+    /// An operator's settings for a host, such as labels. The module `exchange::site` defines this
+    /// record.
     Site,
 }
 
@@ -154,10 +155,10 @@ pub fn read<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     serde_json::from_slice(value).ok()
 }
 
-/// `cluster`
+/// The record under the key `cluster`: the identity of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// A random ID, made when the cluster was created.
     pub uuid: String,
@@ -173,10 +174,10 @@ pub struct ClusterRecord {
     pub timers: Option<Timers>,
 }
 
-/// `size`
+/// The record under the key `size`: the desired number of voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SizeRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The desired size.
     pub n: u16,
@@ -196,10 +197,10 @@ fn one() -> u16 {
     1
 }
 
-/// `host/H`
+/// The record under the key `host/H`: a running agent's claim to the host name H.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The instance ID of the agent's state directory.
     pub instance: String,
@@ -239,10 +240,10 @@ pub struct HostRecord {
     pub trust: Option<Trust>,
 }
 
-/// `volunteer/H`
+/// The record under the key `volunteer/H`: the offer of host H to run etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolunteerRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The instance ID of the agent's state directory.
     pub instance: String,
@@ -259,10 +260,10 @@ pub struct VolunteerRecord {
     pub etcd: String,
 }
 
-/// `controller`
+/// The record under the key `controller`: the agent that currently changes the membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The host whose etcd leads.
     pub host: String,
@@ -298,11 +299,11 @@ impl ChangeKind {
     }
 }
 
-/// `change`: the ticket of a membership change. At most one ticket exists, so changes happen one at
-/// a time.
+/// The record under the key `change`: the ticket of a membership change. At most one ticket exists,
+/// so changes happen one at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The number of the change. Later changes have higher numbers.
     pub seq: i64,
@@ -331,10 +332,10 @@ pub fn change_deadline() -> u64 {
     15
 }
 
-/// `nominate/H`
+/// The record under the key `nominate/H`: it tells host H to start etcd as a new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NominateRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The number of the change that added the member.
     pub seq: i64,
@@ -347,7 +348,8 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
-    /// Every member has a member certificate, so the new member can require one from the others.
+    /// Whether every member has a member certificate. If so, the new member's etcd accepts only
+    /// peers that present such a certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }
@@ -356,10 +358,10 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// `member/ID`: the public key of a member, recorded when its host joined.
+/// The record under the key `member/ID`: the public key of a member, recorded when its host joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The member's host.
     pub host: String,
@@ -367,19 +369,19 @@ pub struct MemberRecord {
     pub key: String,
 }
 
-/// `issued/H`
+/// The record under the key `issued/H`: the public keys of the certificates issued to host H.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The SHA-256 of each public key.
     pub keys: BTreeSet<String>,
 }
 
-/// `revoked/KEY`
+/// The record under the key `revoked/KEY`: a revoked certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokedRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The host that had the certificate.
     pub host: String,
@@ -387,7 +389,8 @@ pub struct RevokedRecord {
     pub at: u64,
 }
 
-/// `h/H`: the settings of a host that affect its membership and certificates.
+/// The record under the key `h/H`: the settings of host H that affect its membership and
+/// certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteRecord {
     /// The labels of the host.
@@ -398,10 +401,10 @@ pub struct SiteRecord {
     pub decommissioned: bool,
 }
 
-/// `leave/H`
+/// The record under the key `leave/H`: a request to remove the member of host H.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The instance ID of the agent's state directory.
     pub instance: String,
@@ -416,10 +419,10 @@ pub struct LeaveRecord {
     pub deadline: Option<u64>,
 }
 
-/// `away/H`
+/// The record under the key `away/H`: a planned absence of host H.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwayRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The planned duration of the absence in seconds.
     pub seconds: u64,
@@ -427,10 +430,10 @@ pub struct AwayRecord {
     pub why: String,
 }
 
-/// `endpoints`: the client URLs of the voters. The list is never empty.
+/// The record under the key `endpoints`: the client URLs of the voters. The list is never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointsRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// The epoch of the list, as in [`ClusterRecord::epoch`].
     pub epoch: u64,
@@ -452,10 +455,10 @@ pub struct Endpoint {
     pub urls: Vec<String>,
 }
 
-/// `quarantine/H`
+/// The record under the key `quarantine/H`: how long host H must wait after a failed join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// How many seconds the host has to wait.
     pub seconds: u64,
@@ -465,10 +468,10 @@ pub struct QuarantineRecord {
     pub why: String,
 }
 
-/// `order/H`
+/// The record under the key `order/H`: an operator's command to the agent of host H.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderRecord {
-    /// [`VERSION`]
+    /// The format version ([`VERSION`]).
     pub v: u32,
     /// `leave` or `restart`.
     pub what: String,
@@ -478,7 +481,7 @@ pub struct OrderRecord {
     pub at: u64,
 }
 
-/// `history/SEQ`
+/// The record under the key `history/SEQ`: a finished membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryRecord {
     /// The ticket.

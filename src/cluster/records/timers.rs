@@ -20,8 +20,8 @@ pub struct Timers {
 const USUAL: u32 = 10;
 /// The minimum number of heartbeats per election timeout; etcd rejects fewer.
 const FEWEST: u32 = 5;
-/// The shortest heartbeat interval. With a shorter one, the delays of a busy machine would cause
-/// elections while nothing is wrong.
+/// The shortest allowed heartbeat interval. With a shorter interval, normal delays on a busy
+/// machine would cause needless elections.
 const SHORTEST: u32 = 5;
 /// The longest election timeout; etcd rejects more.
 const LONGEST: u32 = 50_000;

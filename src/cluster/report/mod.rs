@@ -20,7 +20,7 @@ pub mod text;
 /// The cluster status report, in format version 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// [`super::records::keys::VERSION`]
+    /// The format version ([`super::records::keys::VERSION`]).
     pub v: u32,
     /// When the report was made, in seconds since 1970.
     pub at: u64,
@@ -34,7 +34,7 @@ pub struct Report {
     pub instance: String,
     /// The version of the host's etcd program.
     pub etcd: Option<String>,
-    /// `None` until the host has seen a cluster.
+    /// The state of the cluster; `None` until the host has seen a cluster.
     pub cluster: Option<Cluster>,
 }
 
@@ -67,7 +67,7 @@ pub struct Cluster {
     pub hosts: Vec<HostReport>,
     /// A note for people.
     pub note: Option<String>,
-    /// Whether the store could be read. Otherwise only members are known.
+    /// Whether the store could be read. If not, the report lists only the etcd members.
     pub readable: bool,
     /// Describes which writes are restricted; `None` while authentication is disabled.
     #[serde(default)]
@@ -141,7 +141,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// `longest` is the highest log index among all members.
+    /// Converts the status of a member. `longest` is the highest log index among all members.
     fn new(status: &MemberStatus, longest: u64) -> Health {
         Health {
             version: status.version.map(|version| version.to_string()).unwrap_or_default(),
@@ -208,8 +208,8 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
     }
 }
 
-/// Describes which writes authentication restricts. Members may write everything, since they have
-/// the data and the CA's key.
+/// Describes which hosts have restricted write access, if authentication is enabled. Members may
+/// write everything, since they have etcd's data and the CA's key.
 fn protected(view: &ClusterView, records: &Records) -> Option<String> {
     records.auth.as_ref().filter(|auth| auth.on)?;
     let members: Vec<&str> = view.members.iter().map(|one| one.host.as_str()).collect();
@@ -262,7 +262,8 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
     hosts
 }
 
-/// The host of a member: from its nomination, or else from its name.
+/// Returns the host name of a member, from the member's nomination record or else from its etcd
+/// name.
 fn named(member: &MemberView, records: &Records) -> String {
     let ordered =
         records.nominations.iter().find(|(_, order)| show_id(order.record.member) == member.id);

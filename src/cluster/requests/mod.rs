@@ -34,7 +34,7 @@ pub enum Request {
         /// How many hosts may use the token.
         uses: u16,
     },
-    /// A new join token for hosts that share names and addresses with others.
+    /// A new join token that lets hosts request names and addresses that other hosts already use.
     SharedToken {
         /// How many seconds the token is valid.
         seconds: u64,
@@ -94,7 +94,8 @@ pub enum Request {
     History,
     /// Recover the cluster on this host, and restart the agent.
     Recover {
-        /// Identifies the request in the outcome file of the state directory.
+        /// An ID for this request. The agent saves it with the recovery's result in the state
+        /// directory.
         request: String,
         /// The kind of recovery.
         recovery: Recovery,
@@ -165,7 +166,8 @@ pub struct StoreAccess {
     pub cluster: Option<u64>,
     /// Whether quorate agents run the etcd members; `false` for an external etcd cluster.
     pub ours: bool,
-    /// A URL, and the name to expect in its server's certificate instead of the URL's host.
+    /// A URL and a host name. The certificate of the server at this URL is verified against that
+    /// name, instead of the host in the URL.
     pub alias: Option<(String, String)>,
     /// The trusted CA in PEM form.
     pub authority: Option<String>,
@@ -190,7 +192,7 @@ pub struct Planned {
     pub plan: Plan,
     /// Notes for people.
     pub notes: Vec<String>,
-    /// The change has begun. Otherwise only the plan was requested, or there is nothing to do.
+    /// Whether the change has begun. It is `false` for a dry run, and if there is nothing to do.
     pub begun: bool,
 }
 

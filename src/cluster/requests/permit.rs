@@ -1,5 +1,6 @@
-//! Checks whether a request about a host is allowed. Returns the resulting changes, or suggests an
-//! alternative. A request that would break the quorum is rejected, even with `--force`.
+//! Checks whether an operator's request about a host is allowed. An allowed request returns the
+//! resulting changes, and a rejection suggests an alternative. A request that would break the
+//! quorum is rejected, even with `--force`.
 
 use std::collections::BTreeSet;
 
@@ -86,8 +87,8 @@ impl RequestContext {
         let n = self.seen.voters.len();
         if n == 1 {
             return Err(format!(
-                "{} is the only voter and has the data; first let another host join, or stop its \
-                 agent, which keeps the data",
+                "{} is the only voter and has the data; first add another host, or stop the \
+                 agent instead, which keeps the data",
                 voter.host
             ));
         }
@@ -233,7 +234,8 @@ mod tests {
     use crate::cluster::leader::clocks::tests::agent;
     use crate::cluster::leader::decide::{Learner, SpareHost};
 
-    /// A cluster with the voters `h1`… in these states: `u`p, `d`own, dead (`x`).
+    /// A cluster with one voter (`h1`, `h2`, …) per letter of `states`: `u` is up, `d` is down, and
+    /// `x` is dead.
     fn seen(states: &str) -> DecisionInput {
         let voter = |(n, state): (usize, char)| Voter {
             id: n as u64 + 1,

@@ -1,6 +1,6 @@
 //! The protocol and the URLs of the join port, where hosts request certificates. A host can ask
-//! only for its own certificate. A host with a token does not have to prove that it owns the
-//! additional DNS names and addresses that it requests.
+//! only for its own certificate. A host with a token may request additional DNS names and
+//! addresses, and need not prove that it owns them.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,9 +16,10 @@ pub const FLAG: &str = "--join-port";
 pub const CERTIFICATE: &str = "/1/certificate";
 /// The path for requests for the CA's key.
 pub const AUTHORITY: &str = "/1/authority";
-/// The distance from the client port to the join port. The port between them is the peer port.
+/// The default join port is the client port plus this offset. The client port plus 1 is usually the
+/// peer port.
 const OFFSET: u16 = 2;
-/// How many names one certificate may have: more than any host has addresses.
+/// The maximum number of names in one certificate. No real host has this many addresses.
 const NAMES: usize = 64;
 /// The length of a public key in bytes: an uncompressed point on P-256.
 pub const KEY: usize = 65;
@@ -26,7 +27,7 @@ pub const KEY: usize = 65;
 /// A certificate request, authenticated by a token or by the host's current certificate.
 #[derive(Serialize, Deserialize)]
 pub struct Request {
-    /// `ID.SECRET`
+    /// The join token as `ID.SECRET`, without the hash of the CA.
     pub token: Option<String>,
     /// The host.
     pub host: String,
@@ -53,8 +54,8 @@ pub struct Grant {
 pub struct KeyRequest {
     /// The host.
     pub host: String,
-    /// The SHA-256 of the public key of the requested CA. If `None`, the request is for the key
-    /// that issues certificates now.
+    /// Selects the CA by the SHA-256 of its public key. `None` selects the CA that currently issues
+    /// certificates.
     #[serde(default)]
     pub of: Option<String>,
 }
@@ -109,7 +110,7 @@ pub fn port(client: u16, named: Option<u16>) -> Option<u16> {
     named.or_else(|| client.checked_add(OFFSET))
 }
 
-/// Returns the join URL of the host with this seed or client URL.
+/// Returns the URL of the join port on the same host as `url`, which is a seed or a client URL.
 pub fn beside(url: &Url, named: Option<u16>) -> Option<Url> {
     let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.clone() };
     let port = port(url.port, named)?;

@@ -1,5 +1,5 @@
-//! Names in the certificate of a host: its own names and addresses, and the name that identifies it
-//! in the cluster. Only the CA adds the identifying name.
+//! The names in a host's certificate. Besides the host's DNS names and addresses, the certificate
+//! has an identity name, such as `h1.host.quorate`. Only the CA adds the identity name.
 
 use std::net::SocketAddr;
 
@@ -11,8 +11,9 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// no host can request one.
 const IDENTITY: &str = ".host.quorate";
 
-/// The name that marks a member certificate. Members require it in each other's certificates. No
-/// host can have this name, so none can request it as its own.
+/// The name that marks a member certificate: the certificate of a host that is an etcd member.
+/// Members require this name in each other's certificates. It is not a valid host name, so no host
+/// can get it as its identity.
 pub const MEMBER: &str = "_member.host.quorate";
 
 /// The suffix of the name that identifies a person or program with the right to deploy.
@@ -52,9 +53,9 @@ pub fn advertised(addresses: &Addresses) -> Vec<String> {
     names
 }
 
-/// Returns all names and addresses for this host's certificate. `listen` has the addresses that the
-/// names resolve to. These addresses are included because members check where a connection comes
-/// from.
+/// Returns all names and addresses for this host's certificate. `listen` has the IP addresses that
+/// the host's names resolve to. They are included because etcd checks a peer's source address
+/// against the peer's certificate.
 pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<String> {
     let mut names = vec![host.to_owned()];
     let behind = listen.iter().filter(|at| !at.ip().is_unspecified()).map(|at| at.ip().to_string());
@@ -67,8 +68,8 @@ pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<S
     names
 }
 
-/// Returns the running host that a name belongs to. `others` has the other hosts with their
-/// advertised URLs. Local names belong to every host.
+/// Returns the host in `others` that has this name or advertises it. `others` lists the other
+/// running hosts with their advertised URLs. Local names such as `localhost` have no owner.
 pub fn owner<'a>(name: &str, others: &'a [(String, Vec<String>)]) -> Option<&'a str> {
     let wanted = plain(name);
     if LOCAL.contains(&wanted.as_str()) {

@@ -1,5 +1,5 @@
-//! Selects the certificates of an agent by its flags. A set of certificate files must be complete,
-//! and cannot be combined with the cluster's own CA.
+//! Decides from an agent's flags where its certificates come from. An operator who provides
+//! certificate files must provide all of them, and cannot also use the cluster's own CA.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -83,7 +83,7 @@ pub enum Plan {
     Files {
         /// The files for etcd's client port, and for the agent's own connections to etcd.
         client: Files,
-        /// For connections between members.
+        /// The files for connections between members.
         peer: Files,
     },
     /// Files of a host that is only a client.

@@ -197,7 +197,7 @@ pub enum TlsError {
         url: String,
     },
     /// The seed rejects our certificate.
-    #[error("{url} rejects the certificate of this host ({alert}); it trusts another CA")]
+    #[error("{url} rejects the certificate of this host ({alert}); that seed trusts another CA")]
     SeedRefusesOurs {
         /// The seed.
         url: String,

@@ -1,6 +1,6 @@
 //! The stages in which a new certificate authority (CA) replaces the old one while the cluster
-//! runs. First all hosts trust both, then the new CA issues all certificates, and then the hosts
-//! stop trusting the old CA.
+//! runs. First, all hosts trust both CAs. Then the new CA issues all certificates. Finally, the
+//! hosts stop trusting the old CA.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// The old CA vouches for the new CA by issuing a certificate with this name for the new CA's key.
-/// No host can request this name.
+/// The name in the certificate that the old CA issues for the new CA's key. With this certificate,
+/// the old CA vouches for the new CA. No host can request this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].
@@ -29,7 +29,7 @@ pub enum Stage {
     Done,
 }
 
-/// `authority`
+/// The record under the key `authority`: the state of a CA replacement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityRecord {
     /// The format version of the record.
@@ -38,8 +38,8 @@ pub struct AuthorityRecord {
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
-    /// A certificate from the old CA for the new CA's key. Without this certificate, anybody who
-    /// can write to the store could introduce a CA.
+    /// A certificate from the old CA for the new CA's key. Hosts require it as proof. Otherwise
+    /// anybody with write access to the store could make the hosts trust another CA.
     pub confirmed: String,
     /// The host on which a person started the change.
     pub by: String,
@@ -47,7 +47,7 @@ pub struct AuthorityRecord {
     pub at: u64,
 }
 
-/// The CAs that a host trusts and uses, as it reports them.
+/// A host's report of the CAs that it trusts, and of the CA that issued its certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {
     /// The SHA-256 of each trusted CA.
@@ -57,7 +57,7 @@ pub struct Trust {
 }
 
 /// Returns the hosts that have not completed a stage yet. `new` is the SHA-256 of the new CA. Hosts
-/// with an earlier version report nothing, so they are always in the list.
+/// with an earlier quorate version do not report their CAs, so they are always in the list.
 pub fn waiting(stage: Stage, new: &str, hosts: &BTreeMap<String, Option<Trust>>) -> Vec<String> {
     let done = |trust: &Trust| match stage {
         Stage::Trust => trust.trusted.iter().any(|one| one == new),

@@ -53,8 +53,9 @@ impl Token {
         Secret::new(format!("{}.{}.{}", self.id, self.secret.expose(), self.authority))
     }
 
-    /// Returns the record of a deployer token. Its secret is hashed differently, so that a voter
-    /// without support for deployer tokens cannot mistake it for a host's join token.
+    /// Returns the record of a deployer token. The secret is hashed differently from that of a
+    /// host's join token. So an older agent that does not know deployer tokens cannot accept it as
+    /// a join token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
@@ -98,7 +99,7 @@ pub fn unhex(text: &str) -> Option<Vec<u8>> {
     digits.len().is_multiple_of(2).then(|| digits.chunks(2).map(pair).collect())?
 }
 
-/// `token/ID`: the record of a token in the store, without its secret.
+/// The record under the key `token/ID`: a join token, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
     /// The format version of the record.
@@ -185,8 +186,11 @@ pub enum JoinRefusal {
     /// The request has neither a token nor the certificate of its host.
     #[error("the request has neither a token nor a valid certificate of its host")]
     Stranger,
-    /// Only members get the CA's key.
-    #[error("the certificate of {host} is not that of a member, and only members may request this")]
+    /// The host is not a member, but requested a member certificate or the CA's key.
+    #[error(
+        "the certificate of {host} is not that of a member; only members may request a member \
+         certificate or the CA's key"
+    )]
     NoMember {
         /// The host.
         host: String,
@@ -347,7 +351,7 @@ mod tests {
         assert_eq!(host, Judged::Refuse(JoinRefusal::OtherUse { deployer: true }));
         let deployer = judge(Some(&record), &token.secret, ("deployer:ann", "k"), now);
         assert!(matches!(deployer, Judged::Admit(_)), "{deployer:?}");
-        // A voter that ignores the `deployer` field treats the token as unknown.
+        // An older agent that ignores the `deployer` field treats the token as unknown.
         let unaware = TokenRecord { deployer: false, ..record };
         let host = judge(Some(&unaware), &token.secret, ("h2", "k"), now);
         assert_eq!(host, Judged::Refuse(JoinRefusal::Unknown));

@@ -14,10 +14,12 @@ use super::records::keys::{
     Endpoint, EndpointsRecord, HostRecord, LeaveRecord, MemberRecord, PerHost,
 };
 
-/// How far behind the leader a member may be and still count as up or ready, in log entries.
+/// How many log entries a member may lag behind the leader. A member that lags further does not
+/// count as up or ready.
 const BEHIND: u64 = 5_000;
 
-/// A placeholder for the leader's ID, used when a member reports a leader without naming it.
+/// A placeholder for the leader's ID. It is used when a member is known to have a leader, but does
+/// not report which member leads.
 pub const SOMEBODY: u64 = u64::MAX;
 
 /// The status that a member reports.
@@ -117,8 +119,8 @@ impl Topology {
         })
     }
 
-    /// The client URLs of the voters, if they differ from the stored ones. An empty list is never
-    /// returned, since clients could then no longer find the cluster.
+    /// Returns a new record of the voters' client URLs, if the stored record is outdated. An empty
+    /// list is never returned, since clients could then no longer find the cluster.
     pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
         let serves = |m: &&Member| !m.learner && !m.client.is_empty();
         let endpoint = |m: &Member| Endpoint {
@@ -136,8 +138,8 @@ impl Topology {
         (!same && !new.list.is_empty()).then_some(new)
     }
 
-    /// The members whose public keys are not recorded yet. A host with an earlier version has no
-    /// key to record.
+    /// Returns the members whose public keys are not in the store yet. Hosts with an earlier
+    /// quorate version report no key and are left out.
     pub fn to_note(&self) -> Vec<(u64, MemberRecord)> {
         let up = self.members.iter().filter(|member| self.is_fit(member));
         let open = up.filter(|member| !self.records.noted.contains(&member.id));
@@ -156,8 +158,8 @@ impl Topology {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }
 
-    /// Returns the store keys that can be deleted: the keys of former members, and requests to
-    /// leave that have expired according to `void`.
+    /// Returns the store keys that can be deleted: the keys of former members, and expired requests
+    /// to leave. The callback `void` tells whether a request has expired.
     pub fn stale(&self, mut void: impl FnMut(&Versioned<LeaveRecord>) -> bool) -> Vec<String> {
         let listed = |id: u64| self.members.iter().any(|m| m.id == id);
         let hosts: Vec<String> = self.members.iter().map(|m| self.host_of(m.id)).collect();

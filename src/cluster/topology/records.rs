@@ -68,8 +68,8 @@ pub struct Records {
 }
 
 impl Records {
-    /// Prefixes of the records that the controller needs for decisions. The large `decision` is not
-    /// needed.
+    /// The key prefixes of the records that the controller needs for its decisions. The large
+    /// record `decision` is left out.
     pub fn for_decisions() -> Vec<String> {
         vec![
             keys::cluster(),

@@ -172,8 +172,8 @@ impl ClusterView {
         self.quorum && self.note.is_none() && self.members.iter().all(well)
     }
 
-    /// Sets `since` for each member. The value comes from `earlier` if the member's state is
-    /// unchanged, and is `now` otherwise.
+    /// Sets `since` for each member. If a member's state is the same as in `earlier`, it keeps its
+    /// old value. Otherwise `since` becomes `now`.
     pub fn remember(&mut self, earlier: &ClusterView, now: u64) {
         for member in &mut self.members {
             let known = earlier.members.iter().find(|one| one.id == member.id);
@@ -182,8 +182,9 @@ impl ClusterView {
         }
     }
 
-    /// Returns a note about missing voters: which ones, since when, how many more are needed, and
-    /// what to do if they do not return. Returns `None` if all is well.
+    /// Returns a note about unreachable voters, or `None` if there is nothing to report. The note
+    /// says which voters are missing and since when. It also says how many more are needed for a
+    /// quorum, and what to do if they do not return.
     pub fn missing(&self) -> Option<String> {
         let Votes { voters, up: present } = self.votes();
         let gone: Vec<String> = self
@@ -238,7 +239,7 @@ pub struct ClusterStatus {
     pub instance: String,
     /// The version of the etcd program, if this host runs or could run one.
     pub etcd: Option<String>,
-    /// `None` until this host has seen a cluster.
+    /// The state of the cluster; `None` until this host has seen a cluster.
     pub cluster: Option<ClusterView>,
 }
 

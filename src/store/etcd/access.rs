@@ -25,8 +25,8 @@ struct Inner {
     host: Option<Credentials>,
     alias: Option<(String, String)>,
     /// A cache of configured endpoints by URL, with their creation times. A host that waits for its
-    /// cluster reconnects often, and parsing the certificates would cost more than each failed
-    /// attempt.
+    /// cluster reconnects often. Without the cache, it would spend more time on parsing
+    /// certificates than on the failed connections.
     prepared: HashMap<String, (Endpoint, Instant)>,
 }
 
@@ -46,8 +46,8 @@ pub(crate) struct Exported {
 /// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
 /// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long an endpoint stays cached. The time is limited because a cached endpoint resumes its TLS
-/// sessions, so it would not check the server's certificate again.
+/// How long an endpoint stays cached. A cached endpoint resumes its TLS sessions, which skips the
+/// check of the server's certificate. The limit forces a new check from time to time.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);

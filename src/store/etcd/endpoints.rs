@@ -1,8 +1,8 @@
 //! Selects the etcd member that receives the requests, and keeps using it until it fails. Learners
 //! and members of other clusters are not used.
 //!
-//! The client library has no failover of its own: with three URLs, one of them unreachable, a
-//! quarter of its calls fail.
+//! The `etcd-client` library has no failover of its own. If one of three URLs is unreachable, a
+//! quarter of the library's calls fail.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,12 +23,13 @@ const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration:
 /// The delay between searches is the length of the outage so far, divided by this number. So
 /// searches are frequent in a short outage and rare in a long outage.
 const DELAY_FRACTION: u32 = 16;
-/// The interval of HTTP/2 pings on channels with open streams. An etcd that an agent runs accepts
-/// more frequent pings than an external etcd.
+/// The interval of HTTP/2 pings on channels with open streams. `PING_OTHERS` applies to an external
+/// etcd. `PING_OURS` is shorter, because an etcd that was started by an agent accepts more frequent
+/// pings.
 const PING_OTHERS: Duration = Duration::from_secs(5);
 const PING_OURS: Duration = Duration::from_secs(2);
 
-/// A channel to a member that has been checked.
+/// A gRPC channel to the etcd member that was selected for requests.
 #[derive(Clone)]
 pub struct Bound {
     url: Arc<str>,
@@ -41,7 +42,7 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// A client for this member. The member rejects its requests while it has no leader.
+    /// A client for this member. While the member has no leader, it rejects this client's requests.
     pub fn client(&self) -> Client {
         self.client.clone()
     }
@@ -63,8 +64,9 @@ impl Bound {
             .is_some_and(|header| self.owns(Some(&header)))
     }
 
-    /// Whether an answer comes from the expected cluster and member. Another member at the same URL
-    /// could be a learner or have no leader. Some answers have no header and are accepted.
+    /// Whether an answer comes from the expected cluster and member. The member matters because
+    /// another member may have taken over the URL, and could be a learner or have no leader.
+    /// Answers without a header are accepted.
     pub fn owns(&self, header: Option<&ResponseHeader>) -> bool {
         let member = |h: &ResponseHeader| self.member.is_none_or(|member| member == h.member_id());
         header.is_none_or(|h| h.cluster_id() == self.cluster && member(h))
@@ -74,17 +76,17 @@ impl Bound {
 #[derive(Default)]
 struct Inner {
     urls: Vec<String>,
-    /// The URLs from the start of the agent. They are always tried too, since all known voters may
-    /// have been replaced while this host was offline.
+    /// The URLs that the agent was started with. Every search includes them, since all known voters
+    /// may have been replaced while this host was offline.
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
-    /// The URL that the first call uses without a search.
+    /// A URL that the first call uses directly, without searching for a working member.
     preferred: Option<String>,
     /// When the search for a working member started, if it is still going on.
     searching_since: Option<Instant>,
     serial: u64,
-    /// The last answer from another cluster, for messages to users.
+    /// The URL and cluster ID of the last answer from another cluster, for error messages.
     foreign: Option<(String, u64)>,
 }
 
@@ -136,9 +138,9 @@ impl Endpoints {
         urls
     }
 
-    /// Lets the first call use the first URL without a search, if the id of the cluster is known.
-    /// Skipping the search saves two round trips, which matters for short CLI commands. If that
-    /// call fails, the usual search follows.
+    /// Makes the first call use the first URL directly, without searching for a working member.
+    /// This works only if the cluster ID is known. It saves two round trips, which matters for
+    /// short CLI commands. If the first call fails, the usual search follows.
     pub(crate) fn prefer_first(&self) {
         let mut inner = self.guard();
         inner.preferred = inner.urls.first().cloned();
@@ -213,8 +215,8 @@ impl Endpoints {
         self.changed.notify_waiters();
     }
 
-    /// Returns the active endpoint, and waits until there is one. However many callers wait, there
-    /// is only one search at a time, since each attempt can cost a TLS handshake.
+    /// Returns the active endpoint. If there is none, searches until a working member answers.
+    /// Concurrent callers share one search, since each attempt can cost a TLS handshake.
     pub async fn acquire(&self) -> Bound {
         loop {
             if let Some(active) = self.guard().active.clone() {
@@ -235,8 +237,8 @@ impl Endpoints {
                 continue;
             }
             let since = *self.guard().searching_since.get_or_insert_with(Instant::now);
-            // Nothing answered and no URL changed. Members cannot announce their return, so try
-            // again later.
+            // No member answered. A member that comes back does not notify its clients, so search
+            // again after a delay, or as soon as the URLs change.
             timeout(search_delay(since.elapsed()), changed).await.ok();
         }
     }
@@ -299,8 +301,8 @@ impl Endpoints {
             Ok(Ok(status)) => {
                 (status.header().map(ids), status.leader() != 0 && !status.is_learner())
             }
-            // This etcd reports its status only to `root`. Try a read instead, which only a voter
-            // with a leader answers.
+            // This etcd reports its status only to `root`, so try a read instead. A successful read
+            // shows that the member is a voter and has a leader.
             Ok(Err(error)) if requires_root(&error) => {
                 (header(&mut client, PROBE_TIMEOUT).await.as_ref().map(ids), true)
             }
@@ -339,8 +341,8 @@ enum ProbeResult {
     Unfit,
 }
 
-/// Whether only `root` is allowed to make this request. Some versions of etcd (3.4.42 to 45, 3.5.28
-/// to 31, 3.6.0 to 11) require `root` for the status of a member.
+/// Whether this error means that only `root` may make the request. Some versions of etcd (3.4.42 to
+/// 45, 3.5.28 to 31, 3.6.0 to 11) require `root` for the status of a member.
 pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
     const REFUSED: [i32; 2] = [3, 7];
     match error {
@@ -353,13 +355,13 @@ pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
     }
 }
 
-/// Reads the cluster's key and returns the response header. Every host may read this key. Only a
-/// voter with a leader answers.
+/// Reads the key `cluster` and returns the response header. Every host may read this key. The read
+/// succeeds only on a voter that has a leader.
 async fn header(client: &mut Client, patience: Duration) -> Option<ResponseHeader> {
     read_cluster_key(client, GetOptions::new(), patience).await?.ok()
 }
 
-/// Reads the cluster's key. Returns `None` if there is no answer in time.
+/// Reads the key `cluster`. Returns `None` if there is no answer in time.
 pub(crate) async fn read_cluster_key(
     client: &mut Client,
     options: GetOptions,

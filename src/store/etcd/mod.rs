@@ -45,14 +45,16 @@ const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than an election, including the time to
 /// detect that the leader has failed.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a single attempt may take before another endpoint is tried. The limit is short because,
-/// during an election, a surviving member can block a write for 7 s.
+/// How long a single attempt may take before another endpoint is tried. During an election, a
+/// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
+/// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many attempts use [`ATTEMPT_TIMEOUT`]. Together they last as long as an election, so a call
-/// succeeds soon after a new leader is elected. The limit then doubles with each attempt, in case
-/// the store is only slow.
+/// succeeds soon after a new leader is elected. After these attempts, the time limit doubles each
+/// time, in case the store works but is slow.
 const SHORT_ATTEMPTS: u32 = 4;
-/// The largest accepted answer. The client's default of 4 MiB can be less than a page.
+/// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
+/// some pages of a range.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// The delay after an attempt that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -148,7 +150,8 @@ impl EtcdStore {
         Ok((lists, revision))
     }
 
-    /// Returns `None` for each prefix with more than `limit` entries.
+    /// Reads all prefixes in one transaction. The result has `None` for each prefix with more than
+    /// `limit` entries.
     async fn read_in_transaction(
         &self,
         prefixes: &[String],
@@ -222,9 +225,9 @@ impl EtcdStore {
     }
 
     /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed. A write
-    /// whose answer was lost is sent again. This is safe: all writes either have conditions or set
-    /// the same value again. At worst the caller gets `applied: false` and has to read the keys to
-    /// learn the outcome.
+    /// whose answer was lost is sent again. This is safe, because every write either has conditions
+    /// or sets the same value again. At worst, the caller gets `applied: false` and has to read the
+    /// keys to learn the outcome.
     async fn call<T, F, R>(&self, request: F) -> Result<T, StoreError>
     where
         F: Fn(Client) -> R,
@@ -250,8 +253,8 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Cap the limit, because attempts that fail at once would double it many
-                        // times.
+                        // Cap the time limit. Attempts that fail immediately would otherwise double
+                        // it many times within one call.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // If only one endpoint is left and rejects connections, this keeps the loop
@@ -456,8 +459,8 @@ fn classify_status(code: i32, message: &str) -> Failure {
     }
 }
 
-/// Whether the database of etcd is full. With a full database, etcd up to 3.4.19 and 3.5.6 rejects
-/// all transactions, even those that only read (etcd-io/etcd#13429).
+/// Whether this error means that etcd's database is full. Old versions of etcd (up to 3.4.19 and
+/// 3.5.6) then reject all transactions, even those that only read (etcd-io/etcd#13429).
 fn is_database_full(error: &StoreError) -> bool {
     matches!(error, StoreError::Refused(why) if why.contains("database space exceeded"))
 }

@@ -16,8 +16,9 @@ use crate::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 
 /// How long etcd may take to confirm a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this time without events, etcd is asked for the progress of the watch. The answers are not
-/// forwarded: up to etcd 3.4.24, they can overtake events (etcd-io/etcd#15220).
+/// After this time without events, the watch sends a progress request to check that etcd still
+/// answers. etcd's progress responses are not forwarded to the reader, because up to etcd 3.4.24
+/// they can overtake events (etcd-io/etcd#15220).
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens a watch and forwards its events to a bounded queue.
@@ -27,7 +28,8 @@ pub(super) async fn open(
     prefix: &str,
     from: i64,
 ) -> Result<WatchReceiver, Failure> {
-    // Do not request fragments: the client does not show which of them belong to the same revision.
+    // Do not let etcd split large responses into fragments: the client library does not show which
+    // fragments belong to the same revision.
     let options =
         WatchOptions::new().with_prefix().with_start_revision(from).with_progress_notify();
     let mut client = bound.client().watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
@@ -98,8 +100,9 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // Since 3.4.38, 3.5.22 and 3.6.2, etcd ignores progress requests for a watch that waits
-            // for the next revision. So keep the watch if the member answers a read.
+            // The progress request got no answer. This need not be a failure: since 3.4.38, 3.5.22
+            // and 3.6.2, etcd ignores such requests for a watch that waits for the next revision.
+            // So keep the watch if the member answers a read.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("the watch does not answer".into()),

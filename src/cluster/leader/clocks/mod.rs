@@ -1,5 +1,5 @@
-//! Measures how long members and records have been in their present state, and uses these times to
-//! decide which members are dead, overdue or ready.
+//! Measures how long members and records have been in their present state. These times decide which
+//! voters are dead, and which learners are ready or have taken too long.
 //!
 //! The times come from the monotonic clock of this host. Clocks of other hosts are never compared,
 //! so a new controller starts to measure from zero.
@@ -22,9 +22,10 @@ const WITH_AGENT: u32 = 10;
 const MISSES: u32 = 3;
 /// How long a learner may take to answer before it counts as failed.
 const READY: Duration = Duration::from_secs(30);
-/// A reachable learner that is not ready counts as stuck if its log does not advance for this long.
+/// How long the log of a reachable learner may stand still while the learner catches up. After this
+/// time, the learner counts as stuck.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// How long a learner must be ready before it gets a vote, if not all voters are healthy. A
+/// How long a learner must stay ready before it gets a vote while some voter is unhealthy. A
 /// controller that has just started skips this wait, which would otherwise delay each failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long to wait before removing a manually added voter, so that the operator has time to start
@@ -49,9 +50,9 @@ pub struct Clocks {
     began: Option<Duration>,
     /// How many probes each voter has failed in a row, and since when.
     misses: HashMap<u64, (u32, Duration)>,
-    /// Since when each learner has been ready.
+    /// When each ready learner became ready.
     ready: HashMap<u64, Duration>,
-    /// Since when each learner has neither been ready nor answered.
+    /// When each learner last answered, or was first seen if it has never answered.
     silent: HashMap<u64, Duration>,
     /// The log position of each learner, and when the position last changed.
     progress: HashMap<u64, (u64, Duration)>,
@@ -108,7 +109,8 @@ impl Clocks {
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
         for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
-            // Ignore an offer if its agent has stopped, or now has another instance ID.
+            // Ignore a host's offer to run etcd if the agent that made the offer has stopped, or
+            // was replaced by an agent with another instance ID.
             if agent.is_some_and(|agent| agent.instance == offer.record.instance) {
                 observation.spares.push(self.spare(seen, host, offer, now));
             }
@@ -184,7 +186,8 @@ impl Clocks {
         Learner { id, host, zone, ready, stable, lost }
     }
 
-    /// Returns why a learner has taken too long, if it has.
+    /// Returns the reason to remove a learner that takes too long to become ready, or `None` if the
+    /// learner is still in time.
     fn overdue(&mut self, member: &Member, ready: bool, now: Duration) -> Option<RemovalReason> {
         let id = member.id;
         let status = member.status.as_ref().filter(|p| p.member == id && p.leader != 0);
@@ -269,8 +272,8 @@ fn is_older(seen: &Topology, host: &str) -> bool {
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host's agent now has another instance ID, which means that the state directory of
-/// this member is lost.
+/// Whether the host's agent has another instance ID than the agent that started this member. If so,
+/// the member's state directory is lost.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));

@@ -28,13 +28,13 @@ pub struct Voter {
     pub zone: Option<String>,
     /// The voter reports the expected cluster ID and member ID, the leader and the current term.
     pub up: bool,
-    /// The voter has been unreachable for longer than `dead-after`, or ten times as long if its
-    /// agent still runs. A dead voter is never `up`.
+    /// The voter has been unreachable for longer than `--dead-after`. While the voter's agent still
+    /// runs, the limit is ten times as long. A dead voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave.
     pub leaving: bool,
-    /// The voter was added manually. The controller assumes so after the voter has had neither a
-    /// nomination nor an agent-generated name for a minute.
+    /// The voter was added manually, for example with `etcdctl`. The controller assumes this if the
+    /// voter has no nomination record and no agent-generated name for a whole minute.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,
@@ -90,8 +90,8 @@ impl RemovalReason {
         }
     }
 
-    /// The reasons that count as a failed join. The host must then wait, since an immediate retry
-    /// would probably fail too.
+    /// The removal reasons that count as a failed join. After such a removal, the host must wait
+    /// before it joins again, since an immediate retry would probably fail too.
     pub const FAILURES: [RemovalReason; 2] = [RemovalReason::Silent, RemovalReason::Stuck];
 }
 
@@ -152,7 +152,7 @@ pub struct DecisionInput {
     pub floor: u16,
     /// An even number of voters is allowed as well.
     pub allow_even: bool,
-    /// etcd itself checks changes too, and adds no member while a voter is down.
+    /// etcd itself also checks membership changes, and rejects new members while a voter is down.
     pub strict: bool,
     /// All voters.
     pub voters: Vec<Voter>,
@@ -163,7 +163,7 @@ pub struct DecisionInput {
     /// The id of the leader; 0 when there is none.
     #[serde(with = "hex")]
     pub leader: u64,
-    /// The current change, and its host.
+    /// The membership change that is under way, and the host that it affects.
     pub ticket: Option<(ChangeKind, String)>,
 }
 
@@ -239,8 +239,9 @@ impl DecisionInput {
         staying + learners + self.usable().count()
     }
 
-    /// The number of voters to aim for: the largest odd number that exceeds neither the desired
-    /// size nor the number of available hosts. With `allow_even`, the number may also be even.
+    /// The number of voters to aim for. This is the desired size, or the number of available hosts
+    /// if that is smaller. An even number is rounded down to an odd one, unless `allow_even` is
+    /// set.
     pub fn target(&self) -> usize {
         let most = self.candidates().min(usize::from(self.desired));
         let odd = most % 2 == 1 || most == 0 || self.allow_even;
@@ -257,7 +258,8 @@ impl DecisionInput {
         usize::from(self.floor.max(1))
     }
 
-    /// Whether removing `voter` leaves the minimum number of voters and a reachable quorum.
+    /// Whether `voter` can be removed. The cluster must keep its minimum number of voters, and the
+    /// remaining voters that answer must form a quorum.
     pub fn can_remove(&self, voter: &Voter) -> bool {
         self.voters.len() > self.least() && self.votes().without(voter.up).has_quorum()
     }
@@ -283,8 +285,8 @@ impl DecisionInput {
         after
     }
 
-    /// Whether a change is still safe in the present cluster. The decision may be old, and an
-    /// earlier attempt may have succeeded.
+    /// Whether a change that was decided earlier is still safe. The cluster may have changed since
+    /// the decision, and an earlier attempt at this change may already have succeeded.
     pub fn still_safe(&self, kind: ChangeKind, member: u64) -> bool {
         let learner = self.learners.iter().find(|l| l.id == member);
         let voter = self.voters.iter().find(|v| v.id == member);
@@ -295,7 +297,8 @@ impl DecisionInput {
                     learner.is_some_and(|l| l.ready && l.lost.is_none()) && self.can_promote()
                 }
                 ChangeKind::Remove => voter.is_none_or(|v| {
-                    // A voter stays if it answers again, or has withdrawn its request to leave.
+                    // Cancel the removal if the voter answers again, or has withdrawn its request
+                    // to leave.
                     let still = v.dead || v.leaving || v.stranger || self.too_many();
                     still && v.id != self.leader && self.can_remove(v)
                 }),

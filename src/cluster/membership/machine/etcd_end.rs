@@ -15,7 +15,8 @@ const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// The reason in the archive's name after a failed attempt to create a cluster.
+/// The reason that goes into the name of the data archive after a failed attempt to create a
+/// cluster.
 const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.
@@ -42,8 +43,9 @@ impl Membership {
                 if now.saturating_sub(judged) > LEADERLESS =>
             {
                 self.stage = Stage::Starting { since, judged: now };
-                // A member that starts without a quorum answers no clients. So if etcd does not
-                // answer, report a missing quorum only if the other members have no quorum either.
+                // A member that starts without a quorum does not answer clients, but a missing
+                // answer can also have other causes. So if etcd does not answer, report a missing
+                // quorum only if too few of the other voters answer.
                 let alone = self.phase == Phase::Member && !quorum;
                 if health.is_none() && !alone {
                     return Vec::new();
@@ -71,16 +73,16 @@ impl Membership {
         }
     }
 
-    /// Kills a starting etcd that has the wrong IDs or found no leader in time, or whose join was
-    /// cancelled.
+    /// Kills an etcd that is still starting. This happens if etcd has the wrong IDs, if it found no
+    /// leader in time, or if the controller cancelled the join.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
             // It is safe to create the cluster again. No host can have joined, since the cluster's
             // records are not written yet.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
-            // Only a host that is not a member yet may start over. Another etcd on our port is no
-            // reason to archive a member's data.
+            // An existing member keeps its data and only restarts etcd. The wrong IDs may come from
+            // another etcd that listens on this host's port.
             _ => (Command::Say(Role::Blocked, why), Then::Again),
         };
         let mut all = vec![said];
@@ -100,7 +102,7 @@ impl Membership {
         now: Duration,
     ) -> Vec<Command> {
         let then = match self.stage {
-            // If the data of the member are missing, the start fails while etcd is being spawned.
+            // etcd can also fail in the stage `Spawning`, namely if the member's data are missing.
             Stage::Spawning
             | Stage::Starting { .. }
             | Stage::Accepting { .. }
@@ -125,8 +127,8 @@ impl Membership {
         }
     }
 
-    /// Handles the removal of this member when its own etcd cannot learn of the removal from the
-    /// other members.
+    /// Handles a removal that this host's etcd has not noticed: the other members no longer list
+    /// this member.
     pub(crate) fn unlisted(&mut self) -> Vec<Command> {
         if !matches!(self.phase, Phase::Member | Phase::Leaving) {
             return Vec::new();

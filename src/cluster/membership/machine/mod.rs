@@ -11,27 +11,30 @@ use crate::cluster::startup::Start;
 use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 
-/// How long a new member may take until it has a leader. Without this limit, a peer that hangs
+/// How long a joining member may take to find the leader. Without this limit, a peer that hangs
 /// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
 /// How long the first member may take to become the leader. The limit matters if etcd was killed
 /// before it wrote its first entries: its log then lists no voters, so no election can succeed.
 const FOUND: Duration = Duration::from_secs(15);
-/// How long a correction of our URLs in the list of members may delay the start.
+/// How long the start of etcd may be delayed to correct this host's URLs in the member list.
 const READDRESS: Duration = Duration::from_secs(2);
 /// The first and the longest pause before etcd starts again.
 pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. A person may solve the problem meanwhile.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The initial restart delay after a failure that needs an operator, and how many times the delay
-/// doubles. Retrying is useful because disk space may be freed, or the other members may regain a
-/// quorum. The delay grows long enough for another host to replace a member that keeps failing.
+/// The first restart delay after a failure that needs an operator, and how many times the delay
+/// doubles. The agent still retries, because disk space may be freed or the other members may
+/// regain a quorum. The delay becomes long enough for the controller to replace a member that keeps
+/// failing.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
-/// How many seconds a host asks to wait after it failed to join: the first and the longest pause.
+/// How many seconds a host waits after a failed join before it can be nominated again: the first
+/// and the longest pause.
 const REST: (u64, u64) = (5, 300);
 
-/// The reasons in the names of archives and in requests to leave.
+/// Reasons for discarding a member. They appear in the names of data archives and in leave
+/// requests.
 pub(super) const REMOVED: &str = "removed";
 pub(super) const FAILED: &str = "failed";
 pub(super) const DISK_LOST: &str = "disk-lost";
@@ -72,7 +75,7 @@ pub(super) enum Stage {
         /// When etcd last knew a leader.
         led: Duration,
         votes: bool,
-        /// The list of members has our URLs.
+        /// The member list has this host's current URLs.
         listed: bool,
     },
     /// etcd was killed. The value is the next step after its exit.
@@ -115,10 +118,10 @@ pub struct Membership {
     in_hand: Option<Command>,
     /// When to repeat the `in_hand` command after a failed write to the state directory.
     retry: Option<Duration>,
-    /// The number of the last nomination that this host acted on. If that join fails, the same
-    /// nomination is not used again.
+    /// The sequence number of the last nomination that this host acted on. If the resulting join
+    /// fails, the host does not act on the same nomination again.
     failed: Option<i64>,
-    /// How many times in a row the host had to abandon its member.
+    /// How many times in a row the host had to discard its etcd member and start over.
     fails: u32,
     /// How many times in a row etcd exited for the same reason.
     streak: Streak,
@@ -147,7 +150,8 @@ impl Membership {
         }
     }
 
-    /// When the shell has to report [`Event::Time`], unless another event comes first.
+    /// When the I/O layer (`shell`) has to report [`Event::Time`], unless another event comes
+    /// first.
     pub fn until(&self) -> Option<Duration> {
         self.retry.or(match self.stage {
             Stage::Starting { since, .. } => Some(since + self.patience()?),
@@ -156,7 +160,7 @@ impl Membership {
         })
     }
 
-    /// How often the shell has to probe our etcd, if at all.
+    /// How often the I/O layer has to probe this host's etcd; `None` if no probes are needed.
     pub fn looks(&self) -> Option<ProbeTiming> {
         match self.stage {
             Stage::Starting { .. } => Some(ProbeTiming::Starting),
@@ -166,7 +170,8 @@ impl Membership {
         }
     }
 
-    /// Whether the shell has to report the nomination of this host, now and after each change.
+    /// Whether the I/O layer has to watch this host's nomination record. It then reports the
+    /// current record and each later change.
     pub fn awaits_order(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
@@ -175,8 +180,8 @@ impl Membership {
         }
     }
 
-    /// Whether the shell has to report changes of this host's name claim. The offer to run etcd
-    /// expires with that claim.
+    /// Whether the I/O layer has to report changes of this host's name claim. The claim matters
+    /// because the host's offer to run etcd expires with it.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
@@ -229,7 +234,7 @@ impl Membership {
             Start::FoundAgain | Start::Spawn => self.run(now),
             Start::Archive => self.archive(REMOVED),
             Start::DiskLost | Start::FinishLeaving => self.give_up(DISK_LOST),
-            // A rejected start never gets here.
+            // The `Refuse…` variants never get here, since the agent exits first.
             _ => self.seek(),
         }
     }
@@ -242,7 +247,8 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // A host that failed queues behind those that have not tried yet.
+                // Spares are chosen by the age of their offers. A host that failed to join gets a
+                // fresh time, so that other spares are tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),
@@ -282,7 +288,8 @@ impl Membership {
         let mut all = vec![Command::Say(Role::Blocked, Wording::Heard)];
         match self.stage {
             Stage::Spawning => self.stage = Stage::Pausing { until: now + REFUSED },
-            // The IDs of this etcd could not be stored, so it must not continue.
+            // The cluster ID and member ID could not be saved in the state directory, so etcd must
+            // not keep running.
             Stage::Accepting { .. } => all.extend(self.kill(Then::Later)),
             _ => self.retry = Some(now + REFUSED),
         }
@@ -296,8 +303,8 @@ impl Membership {
             _ => Role::Client,
         };
         if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
-            // Start etcd again: the member may have become a voter, and the other voters may need
-            // it for a quorum.
+            // The request to remove this member got no answer, so start etcd again. The member may
+            // have become a voter, and the other voters may need it for a quorum.
             self.fails = self.fails.saturating_sub(1);
             self.pause(now);
         }
@@ -308,7 +315,8 @@ impl Membership {
         match (self.stage, order) {
             (Stage::Offered { .. }, Some(order)) if self.failed != Some(order.seq) => {
                 (self.failed, self.member) = (Some(order.seq), Some(order.member));
-                // The list of members and the data are new, so earlier failures no longer count.
+                // A new nomination starts with a new member list and empty data, so earlier
+                // failures no longer count.
                 (self.streak, self.pause) = (Streak::default(), BACKOFF.0);
                 self.hand(Stage::Following, Command::Follow)
             }
@@ -328,8 +336,8 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // Start etcd even though its URLs were not corrected in time. It opens the connections
-            // to the other members, so they need not know its new URLs yet.
+            // Start etcd even though its URLs were not corrected in time. This etcd connects to the
+            // other members itself, so they need not know its new URLs yet.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }
@@ -349,7 +357,8 @@ impl Membership {
         if self.phase == Phase::Bootstrapping { Mode::New } else { Mode::Existing }
     }
 
-    /// Starts etcd. Only an existing member may have outdated URLs in the list of members.
+    /// Starts etcd. An existing member first corrects its URLs in the member list, since they may
+    /// have changed. A new member skips this step.
     fn run(&mut self, now: Duration) -> Vec<Command> {
         match self.phase {
             Phase::Member | Phase::Leaving => {

@@ -28,16 +28,16 @@ fn stranger(seen: &DecisionInput) -> Option<Action> {
     take_out(seen, foreign, "it was not added by quorate")
 }
 
-/// Rule 2: remove voters that have asked to leave. If the removal would leave fewer voters than the
-/// target, a ready learner gets a vote first.
+/// Rule 2: remove voters that have asked to leave. If the removal would leave fewer voters than
+/// [`DecisionInput::target`], promote a ready learner first.
 fn leaving(seen: &DecisionInput) -> Option<Action> {
     let mut leavers: Vec<&Voter> = seen.voters.iter().filter(|v| v.leaving).collect();
     if leavers.is_empty() {
         return None;
     }
     // Voters that are down are removed first: they do not help the quorum, and may block other
-    // removals. The leader is removed last, so that the leadership moves only once and not to
-    // another leaving host.
+    // removals. The leader is removed last. The leadership then moves only once, and never to a
+    // host that is also leaving.
     leavers.sort_by_key(|v| (v.up, v.id == seen.leader, v.id));
     if seen.voters.len() <= seen.target()
         && let Some(promote) = promote_if_possible(seen)
@@ -50,9 +50,9 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
     if seen.learners.is_empty() { add(seen) } else { promote_if_possible(seen) }
 }
 
-/// Rule 3: replace a dead voter. Without a replacement, remove it only if that makes the cluster
-/// safer. The dead voter is removed before the new one gets a vote, so that the number of voters
-/// never grows.
+/// Rule 3: replace a dead voter. If no host can replace it, remove it only if the removal raises
+/// the failure tolerance. The dead voter is normally removed before its replacement gets a vote, so
+/// that the number of voters does not grow.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -63,8 +63,8 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
             return Some(Action::Remove { id: voter.id, why: "dead, and a new member is ready" });
         }
         let after = votes.promoted().tolerance();
-        // At the smallest allowed size, the dead voter cannot be removed first. So promote the
-        // learner first, if the extra voter does not lower the failure tolerance.
+        // If the cluster is at its minimum size, the dead voter cannot be removed first. So promote
+        // the learner first, provided that the extra voter does not lower the failure tolerance.
         let at_floor = votes.voters <= seen.least() && after >= tolerance;
         return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
     }
@@ -105,8 +105,8 @@ pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
 }
 
 /// Rule 5: add voters if more are desired and there are hosts for them. A host first becomes a
-/// learner, then a voter. The target is odd unless even sizes are allowed. So the cluster grows to
-/// an even size only temporarily, and only if a further host is available.
+/// learner, then a voter. Unless even sizes are allowed, the cluster aims for an odd number of
+/// voters. So it adds a fourth voter, for example, only if a fifth host is available too.
 fn grow(seen: &DecisionInput) -> Option<Action> {
     if seen.voters.len() >= seen.target() {
         return None;
@@ -115,8 +115,8 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
     if learner.stable { promote_if_possible(seen) } else { None }
 }
 
-/// Rule 6: with two hosts, the second one becomes a learner. A learner beyond the desired size
-/// becomes a spare again, unless it is about to replace a voter.
+/// Rule 6: in a cluster of two hosts, the second host becomes a learner. If the cluster already has
+/// its desired size, a learner becomes a spare again, unless it is about to replace a voter.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {
@@ -149,8 +149,8 @@ fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
     seen.can_promote().then_some(Action::Promote { id: learner.id })
 }
 
-/// Adds a spare from the zone with the fewest members. Ties are broken by the fewest failures, then
-/// by the longest wait.
+/// Adds a spare from the zone with the fewest members. In a tie, the spare with the fewest failed
+/// joins wins, and then the spare that has waited longest.
 fn add(seen: &DecisionInput) -> Option<Action> {
     if seen.strict && seen.up() < seen.voters.len() {
         // With `--etcd-strict`, etcd would reject the new member.

@@ -138,8 +138,9 @@ impl Model {
         }
     }
 
-    /// Carries out a decision. An added learner is not ready yet. A removed voter that works and
-    /// did not ask to leave becomes a spare again. A failed host has to wait.
+    /// Applies a decision to the model. An added learner is not ready yet. A removed voter becomes
+    /// a spare again if it is healthy and did not ask to leave. A learner that failed to join is
+    /// barred from joining again.
     pub(super) fn obey(&mut self, action: &Action) {
         match action {
             Action::AddLearner { host } => {
@@ -281,8 +282,8 @@ fn check_gain(seen: &DecisionInput, id: u64) {
     }
 }
 
-/// Checks that shrinking does not remove the only voter of a zone while another voter could be
-/// removed instead.
+/// Checks that a shrinking cluster keeps the only voter of a zone, as long as a voter from another
+/// zone can be removed instead.
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;
@@ -305,12 +306,13 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // The state that `promoted` predicts must lead to the same next learner as the real state.
+        // `promoted` predicts the state after a promotion. The predicted state and the real state
+        // must select the same spare as the next learner.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }
-    // Only the removal of a voter that answers may reduce the tolerance, and I5 checks that
-    // removal.
+    // Only the removal of a reachable voter may reduce the failure tolerance. Invariant I5 checks
+    // whether such a removal is allowed.
     let goes = |id: &u64| before.voters.iter().any(|v| v.id == *id && v.up);
     let taken = matches!(action, Action::Remove { id, .. } if goes(id));
     assert!(slack(after) >= slack(before) || taken, "I6: {before:?} {action:?}");
@@ -322,8 +324,8 @@ pub(super) fn leaders(hosts: &[Host]) -> Vec<usize> {
     (0..hosts.len()).filter(|n| up(&hosts[*n])).collect()
 }
 
-/// Visits all clusters. The hosts are in ascending order, so that no cluster is visited twice.
-/// There is at most one learner, as I2 demands.
+/// Visits all possible clusters of `size` hosts. The host states are generated in ascending order,
+/// so that no cluster is visited twice. There is at most one learner (invariant I2).
 fn each_cluster(
     size: usize,
     zones: u8,
@@ -474,7 +476,7 @@ fn common_clusters_get_the_designed_action() {
     // One dead voter of three stays if there is no spare: its removal would gain nothing, and it
     // may return.
     assert_eq!(first(&[up(), up(), dead], wants(3)), None);
-    // Dead voters are removed if two of five are dead, or one of four.
+    // Dead voters are removed if two of five voters are dead, or if one of four is dead.
     removes(first(&[up(), up(), up(), dead, dead], wants(5)), 4);
     removes(first(&[up(), up(), up(), dead], wants(5)), 4);
     // With two hosts, the second one stays a learner, unless even sizes are allowed.
@@ -485,11 +487,13 @@ fn common_clusters_get_the_designed_action() {
     assert_eq!(first(&[up(), ready], even), Some(Action::Promote { id: 2 }));
     // At the desired size, the other hosts stay spares.
     assert_eq!(first(&[up(), up(), up(), Host::Spare, Host::Spare], wants(3)), None);
-    // The only voter keeps its data, and a leaving leader first moves the leadership.
+    // The only voter is not removed, since it has the only copy of the data. A leaving leader first
+    // hands over the leadership.
     assert_eq!(first(&[going], wants(3)), None);
     assert!(matches!(first(&[going, up(), up()], wants(3)), Some(Action::MoveLeader { .. })));
-    // A dead voter is removed once the learner is ready. At the smallest size, the learner first
-    // gets a vote. With `--etcd-strict`, the dead voter is removed before a member is added.
+    // A dead voter is removed once the learner is ready. If the cluster is at its minimum size, the
+    // learner is promoted first. With `--etcd-strict`, the dead voter is removed before a member is
+    // added.
     removes(first(&[up(), up(), dead, ready], wants(3)), 3);
     let floor = Policy { floor: 3, ..wants(3) };
     assert_eq!(first(&[up(), up(), dead, ready], floor), Some(Action::Promote { id: 4 }));

@@ -1,9 +1,9 @@
-//! Tests the decisions on random histories of the model. Hosts die and return, ask to leave, and
-//! are added by a person. Changes are opened, get stuck, are cancelled, or turn out to have been
-//! made.
+//! Tests the decisions on the cluster model with random sequences of events, called histories.
+//! Hosts die and return, ask to leave, or are added manually. Membership changes get stuck, are
+//! cancelled, or succeed although etcd's response is lost.
 //!
-//! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history with seed S,
-//! which a failed test prints.
+//! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history with seed S. A
+//! failed test prints its seed.
 
 use super::super::Action;
 use super::model::{
@@ -79,7 +79,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
         }
         Host::Spare => Host::Barred,
-        // A person adds a voter, unless that would stop the cluster at once.
+        // An operator adds a voter manually, unless the cluster would lose its quorum as a result.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
