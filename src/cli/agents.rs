@@ -66,8 +66,8 @@ impl Which {
         }
         if let Some(name) = &self.hostname {
             let usual = ask(&default_state_dir(&around, name)?, topic);
-            // Also search other directories: the agent may be a service or use a temporary
-            // directory.
+            // If no agent answers in the default directory, search the other directories. The agent
+            // may be a service or use a temporary directory.
             let others = socket_dirs(&around).into_iter().filter(|folder| belongs_to(folder, name));
             return usual.or_else(|why| others.flat_map(|one| ask(&one, topic)).next().ok_or(why));
         }

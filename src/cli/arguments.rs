@@ -72,8 +72,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
         return None;
     }
-    // The file name can occur twice, for example as the value of `--collect`. Try to insert `yaml`
-    // before each occurrence.
+    // The file name can occur twice, for example as the value of `--collect`. Try each occurrence
+    // as the place to insert `yaml`, until the command line parses.
     let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();

@@ -70,7 +70,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
     if errors == 0 { written } else { ExitCode::from(super::EXIT_FAILED) }
 }
 
-/// The result of checking a graph file. `program` is the parsed file, if it has no mistakes.
+/// The result of checking a graph file. `program` is the parsed file, or `None` if the file has
+/// mistakes.
 pub(super) struct Checked {
     pub(super) text: String,
     pub(super) program: Option<Program>,

@@ -61,14 +61,14 @@ enum Verb {
 #[derive(clap::Args)]
 #[command(
     after_help = "If the store was emptied, restored or replaced, the agent keeps the exports that \
-it has collected. A collect rule also keeps its previous exports if it loses more than its \
-`max_drop` allows. `quorate status` reports both cases. Run this command to continue with the \
-exports that the store has now.\n\n\
+it has collected. A collect rule also keeps its previous exports if more of them disappear at once \
+than its `max_drop` allows. `quorate status` reports both cases. Run this command to continue with \
+the exports that the store has now.\n\n\
 Exit codes: 0 done; 1 no agent answers; 2 invalid command line."
 )]
 struct AcceptArgs {
-    /// Let this collect rule drop the exports that have disappeared, even if that exceeds its
-    /// `max_drop`
+    /// Let this collect rule drop the exports that have disappeared, even if their number exceeds
+    /// its `max_drop`
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the store's current exports, even if the store was replaced or restored to an older
@@ -135,7 +135,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     super::exit_after(std::io::stdout().write_all(text.as_bytes()))
 }
 
-/// Tells the agent to accept its store or the exports of a rule.
+/// Tells the agent to use the exports that the store has now, either for all rules or for one rule.
 fn accept(args: &AcceptArgs) -> ExitCode {
     let result = args.which.folder().and_then(|folder| {
         let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);
@@ -246,8 +246,8 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
-/// Applies the rules of a file to these exports. `proved` is the store revision from which etcd
-/// authentication has verified all writers.
+/// Applies the rules of a file to these exports. From the store revision `proved` on, etcd
+/// authentication has verified the writer of each export.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

@@ -1,5 +1,5 @@
-//! The old syntax `quorate run --file FILE`. The command does not run, but prints the same command
-//! in the current syntax.
+//! Detects the old syntax `quorate run --file FILE`. quorate rejects such a command, and prints its
+//! equivalent in the current syntax.
 
 use std::ffi::OsString;
 

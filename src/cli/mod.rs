@@ -1,5 +1,6 @@
 //! The command line: commands, options, output and exit codes. Each command turns its options into
-//! a request or into settings, and prints the result. The work is done elsewhere.
+//! a request or into settings, and prints the result. Other modules, such as `agent` and `cluster`,
+//! do the actual work.
 
 use std::ffi::OsString;
 use std::io::Write as _;

@@ -416,8 +416,8 @@ fn is_directive(text: &str) -> bool {
     }
 }
 
-/// Creates the log filter. Text logs hide the span of each resource run, because their messages
-/// already name the resource. To show the span, name it in `wanted`.
+/// Creates the log filter. Each run of a resource has a `tracing` span. Text logs hide this span,
+/// because their messages already name the resource. To show the span, name its target in `wanted`.
 fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     let default = "quorate=info,warn";
     let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);

@@ -154,8 +154,8 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the lines of `text` that the previous status did not have. The comparison uses `keys`,
-/// which has the same lines without elapsed times.
+/// Returns the lines of `text` that the previous status did not have. The function compares the
+/// lines of `keys`, which is the same text without elapsed times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

@@ -22,10 +22,10 @@ Examples:
   quorate cluster auth disable  let every host with a certificate write all keys
 
 Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host by \
-the name in its certificate. `quorate exports policy` decides what a host can export. Kinds that \
-run programs or change the system, such as `exec`, need an `allow` rule in the policy. After \
-`enable`, hosts publish their exports again. For etcdctl, an operator certificate is stored next \
-to the voter's certificate.";
+the name in its certificate. `quorate exports policy` decides what a host can export. Resource \
+kinds that run programs or change the system, such as `exec`, need an `allow` rule in the policy. \
+After `enable`, hosts publish their exports again. `enable` also creates a certificate for use \
+with etcdctl, and stores it next to the voter's own certificate.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -43,7 +43,8 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Also allow exports to this channel; channels in use or in the policy are always allowed
+        /// Also allow exports to this channel; a channel is always allowed if it is in use or the
+        /// policy names it
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]

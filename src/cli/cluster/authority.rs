@@ -22,7 +22,8 @@ hosts stop trusting the old CA. All agents restart twice, one at a time, without
 writes. If the command is interrupted, run it again. A host that is offline during the replacement \
 needs a new join token: start it with `quorate run --token-file`. Run this command on a voter.";
 
-/// How often to poll whether all hosts have finished a stage. No event reports this.
+/// How often to check whether all hosts have finished a stage of the CA replacement. The command
+/// has to poll, because no event reports the end of a stage.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `cluster authority`.
@@ -101,7 +102,8 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// Runs all stages. After an interruption, it continues with the stage that was reached.
+    /// Runs all stages of the CA replacement. If an earlier command was interrupted, continues with
+    /// the unfinished stage.
     fn run(&self) -> Result<View, CommandError> {
         roll::may_begin(self.folder, self.pace)?;
         self.print_progress("creating a new CA, which all hosts start to trust");

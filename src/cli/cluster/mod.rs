@@ -67,7 +67,7 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show all hosts and members, and what delays pending membership changes
+    /// Show all hosts and members, and why membership changes have to wait
     Status(status::Args),
     /// Show or set the desired number of voters
     Size(change::Size),

@@ -26,12 +26,13 @@ Examples:
                                          create a new cluster from a snapshot
 
 Run this command on one host only, and make sure that the lost hosts do not come back. The command \
-is rejected while this host can reach enough voters for a quorum. Before the recovery, this host's \
+fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
 etcd data is copied to archive/ in the state directory. The other hosts join again by themselves. \
-After a restore from a snapshot, however, run `quorate cluster rejoin` on each of them. If the \
-agent is running, it restarts.";
+After a restore from a snapshot, however, run `quorate cluster rejoin` on each of them. If this \
+host's agent is running, the command restarts it.";
 
-/// How often to poll whether the agent has restarted. No event reports this.
+/// How often to check whether the agent has restarted. The command has to poll, because no event
+/// reports a restart.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `cluster recover`.

@@ -11,8 +11,8 @@ Examples:
   quorate run --hostname h2 --seeds http://h1:2379 yaml site.yaml
 
 Use this command if the cluster was restored from a snapshot, or if the host joined the wrong \
-cluster. Stop the agent first. Its data is moved to archive/ in the state directory; nothing is \
-deleted. If the agent then starts without --seeds, it creates a new cluster.";
+cluster. Stop the agent first. The command moves the etcd data to archive/ in the state directory; \
+nothing is deleted. If the agent then starts without --seeds, it creates a new cluster.";
 
 /// `rejoin` keeps the certificates, because they are still valid if the cluster was restored from a
 /// snapshot.

@@ -17,10 +17,11 @@ Examples:
   quorate cluster roll --dry-run  only print the order of the restarts
 
 Unhealthy hosts restart first, the leader last. Before each restart, all members must be up and in \
-sync for --pause seconds, and the cluster must be able to lose one voter. An agent restarts in the \
-same process, with the same arguments.";
+sync for --pause seconds. The cluster must also keep its quorum without one voter. A restarted \
+agent keeps its process ID and its arguments.";
 
-/// How often to poll the cluster. No event reports that members have caught up or stayed healthy.
+/// How often to poll the cluster. No event reports that the members are healthy and in sync with
+/// the leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timing and safety options of a rolling restart.

@@ -1,5 +1,5 @@
-//! Stores the certificates with which a machine deploys without an agent. The machine has one
-//! certificate for each cluster.
+//! Stores the client certificates that `quorate deploy` needs on a machine without an agent. The
+//! machine has one certificate for each cluster.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -20,7 +20,8 @@ const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
 /// The file that lists the client URLs of the cluster, one per line.
 const URLS: &str = "urls";
-/// A cluster's directory is named after this many leading digits of the hash of its CA.
+/// The length of the name of a cluster's directory. The name is the start of the hash of the
+/// cluster's CA certificate.
 const DIGITS: usize = 16;
 
 fn root() -> PathBuf {
@@ -29,8 +30,8 @@ fn root() -> PathBuf {
     chosen.unwrap_or_else(|| around.state_root()).join(FOLDER)
 }
 
-/// Finds the saved cluster that has one of the URLs in `seeds`. Returns its directory and the
-/// certificate for it.
+/// Finds the saved certificate for a cluster that has one of the URLs in `seeds`. Returns the
+/// cluster's directory and the certificate.
 pub(super) fn find(seeds: &[String]) -> Option<(PathBuf, Deployer)> {
     let folders = fs::read_dir(root()).ok()?.flatten().map(|entry| entry.path());
     let of_seed = |folder: &PathBuf| {

@@ -20,15 +20,16 @@ use crate::kind::file::template;
 use crate::spec::Value;
 use crate::store::Store;
 
-/// The check pretends that a deploy's input files are in this directory. A real host keeps them in
-/// its state directory.
+/// The check uses this placeholder path as the location of a deploy's input files. A real host
+/// keeps the files in its state directory.
 const PLACE: &str = "/deployed";
 
 /// One parsed graph file of the directory. Several hosts can share it.
 struct Part {
     name: String,
     text: Arc<str>,
-    /// The program is kept even if input files are missing, so that one check finds all mistakes.
+    /// The parsed file. It is kept even if input files are missing, so that one check finds all
+    /// mistakes.
     program: Option<Arc<Program>>,
     findings: Vec<Diagnostic>,
 }
@@ -192,8 +193,8 @@ fn compare(
         found.add(&host, part, templates.iter());
         match changes {
             Ok(changes) => drop(checked.changes.insert(host, changes)),
-            // Skip places that already have an error. Otherwise, a missing input file would be
-            // reported twice.
+            // Skip a mistake if an error was already found at the same position in the file.
+            // Otherwise, a missing input file would be reported twice.
             Err(mistakes) => {
                 let known = |one: &&Diagnostic| {
                     part.findings.iter().any(|other| other.is_error() && other.span == one.span)
@@ -229,7 +230,7 @@ fn template_mistakes(
     here.filter_map(mistake).collect()
 }
 
-/// A list without duplicates, in which each mistake names all affected hosts.
+/// The mistakes found so far. Each mistake is listed once, with all hosts that it affects.
 #[derive(Default)]
 struct Mistakes {
     all: Vec<(Mistake, Diagnostic, Arc<str>)>,

@@ -31,8 +31,8 @@ use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::ident::{HostName, counted, shown};
 use crate::matching::Globs;
 
-/// The exit code if the deploy is stored, but a host failed, rejected the deploy, went offline, or
-/// was not ready in time.
+/// The exit code if the deploy is stored, but did not succeed on some host. The host failed,
+/// rejected the deploy, went offline, or was not ready in time.
 const EXIT_HOSTS: u8 = 6;
 /// The exit code after Ctrl-C.
 const EXIT_INTERRUPTED: u8 = 130;
@@ -94,19 +94,20 @@ struct Submit {
     on: Vec<String>,
     /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
-    /// Each value is the total number or percentage of online hosts that run the deploy after that
-    /// step. The command selects hosts in the order of their names. Ctrl-C pauses the deploy. To
-    /// continue, run the same command again.
+    /// Each value says how many online hosts run the deploy after that step, as a number or a
+    /// percentage. It includes the hosts of earlier steps. The command selects hosts in the order
+    /// of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// If this deploy cuts a host off from the cluster, the host returns to its previous deploy
-    /// after SECONDS; 0 means never [default: 120]
+    /// A host that loses contact with the cluster because of this deploy returns to its previous
+    /// deploy after SECONDS; 0 means never [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
     /// Description of the deploy, shown by `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Deploy the directory even if the same content was rolled back, or rejected by a host
+    /// Deploy even if an earlier deploy with the same content was rolled back or was rejected by a
+    /// host
     #[arg(long)]
     again: bool,
     /// Only deploy if the newest deploy has this number; 0 means that no deploy may exist yet

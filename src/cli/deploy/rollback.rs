@@ -14,8 +14,8 @@ use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    // Choose the deploys before taking the lock. Otherwise, two people who roll back at the same
-    // time would undo two deploys.
+    // Choose the deploys to undo before taking the lock. Otherwise, if two people roll back at the
+    // same time, the second command would undo one more deploy.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;
@@ -28,8 +28,8 @@ pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected)
     Ok((text, exit_code(&states)))
 }
 
-/// Rolls back these deploys, unless the stored deploys differ from `before`. Returns the newest
-/// remaining deploy and the states of the hosts.
+/// Rolls back the deploys `ids`. Fails if the stored deploys have changed since `before` was read.
+/// Returns the newest remaining deploy and the states of the hosts.
 pub(super) async fn roll_back(
     (before, ids): (&Deploys, &[u64]),
     output: &Output,

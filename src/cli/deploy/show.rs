@@ -143,7 +143,7 @@ fn change_lines(groups: &[(String, Vec<[String; 3]>)]) -> String {
     text
 }
 
-/// Resources that a rollback leaves unmanaged or removes.
+/// Lists the resources that a rollback removes or stops managing.
 pub(super) fn dropped(checked: &Checked) -> String {
     let gone = |what: &Difference| matches!(what, Difference::Dropped | Difference::Removed);
     change_lines(&changes(checked, gone))
@@ -192,8 +192,8 @@ pub(super) fn plan(
     text
 }
 
-/// The command line of the agent in this state directory, with `empty` in place of its graph file.
-/// Tokens are left out.
+/// Returns the command line of the agent in this state directory, changed to `run empty` so that it
+/// follows deploys. Join tokens are left out.
 pub(super) fn start_line(state_dir: &Path) -> Option<String> {
     use crate::agent::requests::socket::{Topic, ask};
     let status: Json = serde_json::from_str(&ask(state_dir, Topic::Status).ok()?).ok()?;

@@ -30,7 +30,7 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// Reads everything with one request.
+    /// Reads the deploys, the hosts, the site settings and the exports with one request.
     pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
@@ -79,13 +79,13 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // If etcd authentication is on, treat all exports as authenticated. After the deploy, each host
-    // writes its own exports.
+    // If etcd authentication is on, treat all exports as authenticated. The check predicts the
+    // state after the deploy, in which each host has written its own exports.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }
 
-/// The hosts that have reported their state, are online, or are members.
+/// Returns every host that has reported its state, is online, or is an etcd member.
 fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, KnownHost> {
     let mut hosts = BTreeMap::new();
     for entry in reports.entries.iter().chain(&claims.entries) {
@@ -100,8 +100,9 @@ fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, Kno
     hosts
 }
 
-/// Updates `hosts` from one store key: a convergence record, or the key that shows that a host is
-/// online. `value` is `None` if the key was deleted.
+/// Updates `hosts` after one key in the store has changed. The key holds either the convergence
+/// state of a host, or the record that shows that the host is online. `value` is `None` if the key
+/// was deleted.
 pub(super) fn update_host(
     hosts: &mut BTreeMap<HostName, KnownHost>,
     key: &str,

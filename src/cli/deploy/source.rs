@@ -127,7 +127,8 @@ pub(super) fn checkout(path: &Path) -> Option<Checkout> {
     Some(Checkout { commit, branch, changed: changed.is_some_and(|text| !text.is_empty()) })
 }
 
-/// Whether the checkout of this directory lacks a commit. Also true if git cannot find that out.
+/// Whether `commit` is missing from the git history of this directory. Also returns true if the git
+/// command fails.
 pub(super) fn lacks(path: &Path, commit: &str) -> bool {
     let is_hash = commit.len() >= 7 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
     let folder = if path.is_dir() { path } else { path.parent().unwrap_or(Path::new(".")) };

@@ -1,5 +1,5 @@
 //! `quorate deploy DIRECTORY` checks a directory, stores it, and waits for the hosts. With
-//! `--steps`, it repeats this for more and more hosts.
+//! `--steps`, the command deploys to a larger group of hosts in each step.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -62,13 +62,14 @@ pub(super) async fn run(
     new.apply_in_stages(stages).await
 }
 
-/// Fails if a host of an earlier step is offline, because the deploy may be the cause.
+/// Fails if a host that got the deploy in an earlier step is now offline, because the deploy may
+/// have cut it off.
 fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError> {
     let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
     match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {
         Some((host, _)) => Err(failed(format!(
             "{host} has received this deploy and is offline; run `quorate deploy rollback`, or \
-             select further hosts with --on instead of --steps"
+             continue by naming the next hosts with --on instead of --steps"
         ))),
         None => Ok(()),
     }
@@ -121,8 +122,8 @@ impl NewDeploy<'_> {
         let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
         let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
         Ok(match submission.map_err(failed)? {
-            // Store a new deploy, because a host never retries a deploy number that it has
-            // rejected.
+            // Store the content under a new deploy number, because a host never retries a number
+            // that it has rejected.
             Submission::Nothing(id) | Submission::Extend(id, _)
                 if self.submit.again && is_rejected(id) =>
             {
@@ -224,23 +225,24 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // The stage also fails if a selected host went offline earlier, because that host has
-            // not tested the deploy.
+            // The stage also fails if a selected host has not converged. Such a host may have gone
+            // offline before the stage began, and has not tested the deploy.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });
             if is_untested || applied.exit_code() != 0 {
                 return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
             }
-            // Later steps must not replace a deploy or a rollback of somebody else.
+            // If somebody else deploys or rolls back in the meantime, the next step must fail
+            // instead of overriding that change.
             (self.submit.after, self.submit.again) = (Some(applied.id), false);
             last = Some(applied);
         }
         Ok(last.map(|applied| applied.answer(self.output)).unwrap_or_default())
     }
 
-    /// Deploys one stage. Checks the directory again first, because the hosts outside this stage
-    /// still publish their old exports.
+    /// Deploys one stage. First checks the directory again with the current exports, because hosts
+    /// outside this stage still publish their old exports.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;
@@ -266,14 +268,14 @@ impl NewDeploy<'_> {
     }
 }
 
-/// Describes an error that came after some hosts had received the deploy.
+/// Builds the error for a deploy that failed after some hosts had already received it.
 fn unfinished(id: u64, error: &CommandError) -> CommandError {
     let why = error.sentence.trim_end_matches(super::NOTHING_DEPLOYED);
     let next = "`quorate deploy status` shows which hosts run it";
     CommandError { code: EXIT_HOSTS, sentence: format!("deploy {id} is unfinished: {why}; {next}") }
 }
 
-/// Warns if the checkout lacks the commit of the newest deploy.
+/// Warns if the newest deploy was made from a git commit that this checkout does not contain.
 fn warn_about_lost_work(path: &Path, known: &Known) {
     let Some((id, newest)) = known.deploys.newest() else { return };
     let Some(git) = newest.git.as_ref().filter(|git| source::lacks(path, &git.commit)) else {
@@ -281,8 +283,8 @@ fn warn_about_lost_work(path: &Path, known: &Known) {
     };
     let commit: String = git.commit.chars().take(10).collect();
     tell(format_args!(
-        "warning: this checkout lacks commit {commit} of deploy {id} by {}; this deploy undoes \
-         that commit\n",
+        "warning: {} made deploy {id} from commit {commit}, which this checkout lacks; \
+         the new deploy undoes the changes of that commit\n",
         shown(&newest.by)
     ));
 }

@@ -27,7 +27,8 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 /// Waits until these hosts are ready, or until the time has passed. Returns their last states.
 ///
 /// `before` is the state of the cluster before the command's change, and `deploys` includes the
-/// change. A store that does not answer is not an error, because the change is already stored.
+/// change. If the store does not answer, the function does not fail, because the change is already
+/// stored.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
@@ -79,7 +80,8 @@ pub(super) async fn wait(
     }
 }
 
-/// Applies the event of one watch. `clear` resets the field that this watch provides.
+/// Updates `hosts` from one event of a watch. If the event replaces all keys, `clear` first resets
+/// the old value in each host.
 fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {
         FollowEvent::Reset(all) => {

@@ -23,8 +23,8 @@ const LEASE: Duration = Duration::from_secs(30);
 const RELEASE: Duration = Duration::from_secs(2);
 /// How often the lease is renewed.
 const RENEWAL: Duration = Duration::from_secs(10);
-/// How many pieces of a deploy's data are written in one transaction. An etcd transaction holds at
-/// most 1.5 MiB.
+/// The data of a deploy is split into pieces, one per key. This many pieces are written in one
+/// transaction, which etcd limits to 1.5 MiB.
 const PIECES: usize = 2;
 /// The maximum number of conditions or deletions in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;
@@ -78,8 +78,9 @@ impl Writer {
         }
     }
 
-    /// Takes the lock if it is free. Otherwise, the inner `Err` is a snapshot of the lock key. The
-    /// snapshot is empty if the other command has just released the lock.
+    /// Takes the lock if it is free. If another command holds the lock, the inner `Err` contains
+    /// the result of reading the lock key. This result is empty if that command has just released
+    /// the lock.
     async fn try_lock(
         store: &Arc<dyn Store>,
         by: &str,
@@ -198,7 +199,7 @@ impl Upload<'_> {
     /// Extends an error message with a note that the deploy may have been stored anyway.
     fn uncertain(&self, error: CommandError) -> CommandError {
         let (why, id) = (&error.sentence, self.id);
-        let sentence = format!("{why}; deploy {id} may be stored, see `quorate deploy status`");
+        let sentence = format!("{why}; deploy {id} may exist anyway, see `quorate deploy status`");
         CommandError { sentence, ..error }
     }
 }
@@ -223,7 +224,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// The keys of deploys that the known hosts no longer need, and of data without a deploy.
+/// Returns the keys that can be deleted: old deploys that no known host needs, and uploaded data
+/// that belongs to no deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;
@@ -231,8 +233,8 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
     let old = deploys.removable(&hosts, &known.running());
     let unused = data.into_iter().filter(|entry| {
         let Some((id, piece)) = deploy::data_of(&entry.key) else { return true };
-        // Extra pieces can be left over from a larger, interrupted upload with the same deploy
-        // number.
+        // The data of a deploy is split into numbered pieces. An interrupted upload with the same
+        // deploy number may have left additional pieces.
         let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
         !deploys.is_known(id) || old.contains(&id) || is_extra
     });

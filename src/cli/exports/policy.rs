@@ -34,9 +34,9 @@ Example of a policy file:
   - deny: {}
 
 The first rule that matches an export decides. An omitted condition matches every export. If no \
-rule matches or there is no policy, the export is allowed, except for powerful kinds. These are \
-kinds that run programs or change the system, such as `exec`. Exporting and collecting hosts apply \
-a new policy immediately.";
+rule matches or there is no policy, the export is allowed. The exceptions are the powerful kinds, \
+which need an `allow` rule: resource kinds that run programs or change the system, such as `exec`. \
+Exporting and collecting hosts apply a new policy immediately.";
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]

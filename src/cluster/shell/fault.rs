@@ -4,7 +4,7 @@
 use crate::cluster::records::keys::ChangeKind;
 
 /// Kills this agent if `QUORATE_FAULT` is set to `step`. With the value `STEP@FILE`, the agent dies
-/// only if it can delete `FILE`, so only one of several agents with this setting dies. With the
+/// only if it can delete `FILE`. A test uses this to kill just one of several agents. With the
 /// value `STEP!`, only the calling task panics.
 pub(crate) fn point(step: &str) {
     if !cfg!(debug_assertions) {
@@ -12,7 +12,7 @@ pub(crate) fn point(step: &str) {
     }
     let Ok(wanted) = std::env::var("QUORATE_FAULT") else { return };
     let (wanted, file) = wanted.split_once('@').map_or((&*wanted, None), |(w, f)| (w, Some(f)));
-    assert!(wanted.strip_suffix('!') != Some(step), "a test wanted this task to end here");
+    assert!(wanted.strip_suffix('!') != Some(step), "QUORATE_FAULT makes this task panic");
     if wanted == step && file.is_none_or(|file| std::fs::remove_file(file).is_ok()) {
         nix::sys::signal::raise(nix::sys::signal::Signal::SIGKILL).ok();
     }

@@ -1,5 +1,5 @@
-//! Delays the agent's other uses of the store while a new cluster forms, because those requests
-//! would slow down the joining members. The delay is a few seconds at most.
+//! While a new cluster forms, keeps the rest of the agent from using the store. Its requests would
+//! slow down the members that are joining. The delay is a few seconds at most.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::store::{Change, Entry, Store, StoreError};
 /// in less time.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
-/// Lets the rest of the agent use the store after the first attempt to claim the host name. Many
-/// hosts may have started together, so a new host also waits until no more members are being added.
-/// With an external etcd, the host skips that wait.
+/// Lets the rest of the agent use the store after the first attempt to claim the host name. A new
+/// host also waits until the cluster has stopped adding members, because many hosts may have
+/// started together. This second wait is skipped with an external etcd.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
     let mut named = agent.signals.named.subscribe();
@@ -32,7 +32,7 @@ pub(super) async fn run(agent: Arc<Context>) {
 }
 
 /// Waits until the controller reports that no host is joining. If this host can run etcd, the
-/// controller must also have seen this host.
+/// report must also show that the controller knows this host.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

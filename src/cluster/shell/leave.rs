@@ -30,8 +30,9 @@ const AWAY: Duration = Duration::from_secs(600);
 /// How often the only voter polls the member list while it waits for a replacement.
 const LOOK: Duration = Duration::from_millis(300);
 
-/// Stops the membership in the mode that `wish` holds. If `wish` changes to a more urgent mode
-/// during the stop, the new mode takes effect immediately.
+/// Shuts down this host's part in the cluster. `wish` says how, for example whether the host stays
+/// a member or leaves. If `wish` changes to a more urgent mode during the shutdown, the new mode
+/// takes effect immediately.
 pub(super) async fn run(
     agent: &Arc<Context>,
     mut wish: watch::Receiver<Option<StopMode>>,
@@ -113,7 +114,7 @@ async fn cease(tasks: Option<Tasks>) -> Event {
     Event::Done
 }
 
-/// Runs a shutdown step that affects this host's etcd member or name claim.
+/// Runs a shutdown step that affects this host's etcd member or its claim to the host name.
 async fn act(agent: &Context, serving: Option<Serving>, command: Command) -> Event {
     let well = match (command, &serving) {
         (Command::Look, Some(serving)) => return look(agent, serving).await,
@@ -134,8 +135,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return Event::Failed };
     let voters: Vec<_> = members.iter().filter(|m| !m.learner).collect();
     let alone = voters.len() == 1 && voters.iter().any(|m| m.id == serving.member);
-    // Predict whether the controller will replace this only voter once it asks to leave. `plan`
-    // uses the same rules as the controller.
+    // This member is the only voter. Predict whether the controller will replace it if it asks to
+    // leave. `plan` uses the same rules as the controller.
     if alone
         && let Some(seen) = leader::observation(agent).await
         && plan::lets_go(&seen, serving.member)
@@ -155,8 +156,9 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
-        // Add the other voters as endpoints, since this host releases its name claim after its own
-        // etcd has exited. The first host of a cluster may know no other endpoint.
+        // Add the other voters as endpoints. This host needs them to release its host name after
+        // its own etcd has exited. The host that created the cluster may know no other endpoint
+        // yet.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }
@@ -210,7 +212,8 @@ fn archive(agent: &Context) -> bool {
     failed.is_none()
 }
 
-/// Releases the name claim, if there is one. If the store does not answer, the lease expires.
+/// Releases this host's claim to its name, if it holds one. If the store does not answer, the claim
+/// ends when its lease expires.
 async fn revoke(agent: &Context) -> bool {
     let claim = *agent.signals.claim.borrow();
     match claim {
@@ -220,7 +223,8 @@ async fn revoke(agent: &Context) -> bool {
 }
 
 /// Asks another member to remove this member, but only if the remaining voters have a quorum. This
-/// function must check the quorum because etcd's own check is disabled.
+/// function has to check the quorum itself, because the agent normally runs etcd without
+/// `--strict-reconfig-check`.
 async fn remove_self(agent: &Context, serving: &Serving) -> bool {
     let Some(members) = topology::members(agent, serving.cluster).await else { return false };
     let others: Vec<_> = members.iter().filter(|m| !m.learner && m.id != serving.member).collect();
@@ -251,8 +255,8 @@ async fn note_absence(agent: &Context) -> bool {
         seconds: AWAY.as_secs(),
         why: "the agent was stopped".into(),
     };
-    // An agent removes its own absence record when it starts. An existing record was therefore
-    // written by a person, and may allow a longer absence.
+    // Keep an existing absence record if it allows a longer absence. Such a record comes from
+    // `quorate cluster away`, because an agent removes its own record when it starts.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

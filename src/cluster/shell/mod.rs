@@ -1,5 +1,5 @@
 //! Carries out the decisions of the pure modules of [`crate::cluster`]. This module owns the state
-//! directory, the etcd process and the tasks of the membership.
+//! directory, the etcd process and the tasks that keep this host in the cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -98,11 +98,11 @@ pub struct ClusterSettings {
     pub no_server: bool,
     /// `--no-rejoin`: this host does not join again after its member was removed.
     pub no_rejoin: bool,
-    /// `--insecure-network`: allow URLs without TLS that other machines can reach.
+    /// `--insecure-network`: allow `http://` URLs even if other machines can reach them.
     pub insecure_network: bool,
-    /// `--dead-after`: the controller replaces a voter that has been unreachable for this long and
-    /// whose agent has lost its name claim. The default is [`DEAD_AFTER`]. Each controller uses its
-    /// own value.
+    /// `--dead-after`: how long a voter must be unreachable before the controller replaces it. The
+    /// voter's agent must also have lost the claim to its host name. The default is [`DEAD_AFTER`].
+    /// The value of the current controller applies.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -128,7 +128,7 @@ pub enum AgentOrder {
     Fail,
     /// Stop, run a recovery on the state directory, and start again.
     Recover {
-        /// Identifies the request in the outcome file of the state directory.
+        /// The ID of the request. The agent writes it to `recovery.json` together with the result.
         request: String,
         /// The kind of recovery.
         recovery: Recovery,
@@ -145,16 +145,17 @@ impl AgentOrder {
         }
     }
 
-    /// Parses a command from another host. A recovery is not accepted, since it must be requested
-    /// on the host that has the data.
+    /// Parses a command from another host. Other hosts cannot request a recovery: the user must run
+    /// it on the host that has the data.
     fn parse(word: &str) -> Option<AgentOrder> {
         [AgentOrder::Leave, AgentOrder::Restart].into_iter().find(|order| order.as_str() == word)
     }
 }
 
-/// A running membership. Dropping it without [`ClusterHandle::stop`] kills the etcd process.
+/// A handle to this host's running cluster tasks. Dropping it without [`ClusterHandle::stop`] kills
+/// the etcd process.
 pub struct ClusterHandle {
-    /// The store. Its calls wait for a limited time while the cluster forms.
+    /// The store. While the cluster forms, calls to the store wait for a limited time.
     pub store: Arc<dyn Store>,
     /// The status of this host, and of the cluster as this host sees it.
     pub status: watch::Receiver<ClusterStatus>,
@@ -208,7 +209,7 @@ struct Serving {
     member: u64,
 }
 
-/// Data that the tasks of the membership share.
+/// Data that all cluster tasks of this agent share.
 struct Context {
     host: String,
     instance: String,
@@ -259,22 +260,25 @@ struct LocalEtcd {
 
 /// Signals between the tasks.
 struct Signals {
-    /// The cluster is known, and the state directory belongs to it.
+    /// The agent has found its cluster, and has checked that the state directory belongs to that
+    /// cluster.
     settled: watch::Sender<bool>,
     /// The claim to this host's name.
     claim: watch::Sender<Option<writes::NameClaim>>,
     /// The agent has tried to claim its host name. Without a claim, the host cannot become a
     /// member.
     named: watch::Sender<bool>,
-    /// Parts of the agent other than the membership may use the store.
+    /// True once the rest of the agent may use the store. Until then, only the cluster tasks use
+    /// it.
     others: watch::Sender<bool>,
     /// Our etcd, while it serves.
     serving: watch::Sender<Option<Serving>>,
-    /// The other members have a quorum, and their list does not contain our member.
+    /// The other members have a quorum, and this host's member is missing from their member list.
     unlisted: Notify,
     /// The cluster may have changed since the last status.
     news: Arc<Notify>,
-    /// The content of this host's record has changed, so the name claim must be written again.
+    /// The data about this host has changed. The key that claims the host name contains this data,
+    /// so the key must be written again.
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,

@@ -1,5 +1,6 @@
-//! Holds the claim to this host's name: the key `host/H`, with a lease that a task keeps alive.
-//! After a lost lease the name is claimed again. The name of another agent is never taken.
+//! Claims this host's name in the cluster. The claim is the key `host/NAME`, with a lease that a
+//! task keeps alive. If the lease is lost, the task claims the name again. It never takes a name
+//! that another agent holds.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -90,7 +91,8 @@ fn record(agent: &Context) -> HostRecord {
     }
 }
 
-/// Waits until the cluster is known, then holds the name claim until this future is dropped.
+/// Waits until the agent has found its cluster. Then claims the host name, and keeps it until this
+/// future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
     let mut settled = agent.signals.settled.subscribe();
     if settled.wait_for(|known| *known).await.is_err() {
@@ -134,8 +136,8 @@ async fn keep(agent: &Context, claim: NameClaim) {
         match agent.store.refresh(claim.lease).await {
             Ok(()) => last = Instant::now(),
             Err(StoreError::LeaseGone) => return,
-            // No lease expires without a quorum, so a missing answer does not mean that our lease
-            // is lost.
+            // Keep trying. The cluster may have no quorum, and leases do not expire in that state,
+            // so the lease may still exist.
             Err(error) => {
                 let silent = last.elapsed().as_secs();
                 tracing::debug!(%error, silent, "cannot refresh the lease of the host name");

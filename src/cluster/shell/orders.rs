@@ -1,5 +1,6 @@
-//! Carries out commands that other hosts write for this agent to the key `order/H`. The agent
-//! deletes the key first, since it would otherwise repeat a restart command forever.
+//! Carries out commands from other hosts, such as "restart". A host sends a command by writing the
+//! key `order/HOST`. The agent deletes the key before it acts, since it would otherwise restart
+//! forever.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,8 +47,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Whether the command's key has been deleted. Only this agent deletes the key. So if the key is
-/// missing, an earlier delete request succeeded and its response was lost.
+/// Whether the command's key has been deleted. Only this agent deletes the key. So a missing key
+/// means that an earlier delete request succeeded, although its response was lost.
 async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
     let now = agent.store.range(key).await;
     now.is_ok_and(|now| now.entries.iter().all(|one| one.key != key || one.revision != revision))

@@ -1,12 +1,12 @@
-//! Named tasks that run as long as the membership does. If a task ends unexpectedly, the agent is
-//! notified so that it can restart or exit. Otherwise a broken agent would keep its place in the
-//! cluster.
+//! Named tasks that run as long as this host takes part in the cluster. If a task ends
+//! unexpectedly, the agent is notified so that it can restart or exit. Otherwise a broken agent
+//! would keep its place in the cluster.
 
 use std::collections::HashMap;
 
 use tokio::task::{Id, JoinError, JoinSet};
 
-/// A set of tasks that should all run until the membership ends.
+/// A set of tasks that should all run until the agent shuts down.
 #[derive(Default)]
 pub(super) struct Tasks {
     tasks: JoinSet<()>,

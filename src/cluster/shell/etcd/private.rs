@@ -24,16 +24,17 @@ use crate::store::etcd::{Access, Endpoints};
 const READY: Duration = Duration::from_secs(30);
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// When the member list stays the same for this many polls, etcd is assumed to have read its whole
-/// write-ahead log.
+/// etcd is assumed to have read its whole write-ahead log once this many polls in a row return the
+/// same member list.
 const SAME: u32 = 5;
-/// How long to wait for an etcd that does not report how much of its log it has applied. etcd
-/// writes its data to disk ten times a second.
+/// How long to wait for etcd to apply its log, if etcd does not report its progress. This is ample,
+/// because etcd writes its data to disk ten times a second.
 const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
 
-/// The names of etcd's sockets. Every etcd that an agent starts has the client socket.
+/// The names of etcd's Unix sockets for clients and for peers. A regular etcd of an agent also has
+/// the client socket.
 const CLIENT: &str = "client:0";
 const PEER: &str = "peer:0";
 
@@ -43,10 +44,11 @@ pub(crate) struct Private {
     /// The thread that started etcd. Dropping this value ends the thread, and the kernel then stops
     /// etcd.
     _spawner: process::Spawner,
-    /// The open directory of the sockets. The sockets are reached through its descriptor, since a
-    /// socket path is limited to about a hundred bytes.
+    /// An open descriptor of the directory that contains the sockets. Clients connect through
+    /// `/proc/self/fd`, since the path of a socket is limited to about a hundred bytes.
     _sockets: File,
-    /// The certificates for this etcd, if the store may have authentication enabled.
+    /// Temporary certificates for this etcd. They are needed if the store might have authentication
+    /// enabled.
     secured: Option<tls::throwaway::Throwaway>,
     /// The client URL. etcd answers here only after it has had a leader.
     pub(crate) url: String,
@@ -74,7 +76,8 @@ impl Private {
         let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));
         let listen: Vec<String> = secured.iter().map(|one| one.url.clone()).collect();
-        // Remove the sockets that a killed etcd may have left behind, or etcd could not listen.
+        // Remove the sockets that a killed etcd may have left behind. etcd cannot listen while they
+        // exist.
         for name in [CLIENT, PEER] {
             drop(std::fs::remove_file(sockets.join(name)));
         }
@@ -205,7 +208,8 @@ pub(crate) fn access_of(folder: &StateFolder) -> Arc<Access> {
     access
 }
 
-/// Copies a directory recursively. Some file systems can share the data between both copies.
+/// Copies a directory recursively. On file systems with reflinks, the copy shares its data blocks
+/// with the original.
 pub(crate) fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;

@@ -41,11 +41,11 @@ const ORDERS: usize = 4;
 /// How long a program may take to print its version. etcd takes 40 ms, but it takes longer when
 /// hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The nice value of the lowest priority, used for version checks that are not urgent. When many
-/// agents start on one machine, more urgent processes should run first.
+/// The nice value for a check of etcd's version that is not urgent. This is the lowest priority, so
+/// that more urgent processes run first when many agents start on one machine.
 const LAST: i32 = 19;
-/// How long etcd may take to print its version at the lowest priority. On a busy machine, a process
-/// with that priority may never run.
+/// How long the version check may take at the lowest priority. After this time, it is repeated at
+/// normal priority, because a busy machine may never run a process with the lowest priority.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long an orphaned etcd may take to exit after SIGTERM.
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ pub fn exec_child(args: Vec<OsString>) -> io::Error {
             "usage: etcd-child PARENT PROGRAM ARGS",
         );
     };
-    // Use SIGTERM, because etcd then transfers the leadership before it exits.
+    // Ask for SIGTERM, because on this signal etcd transfers the leadership before it exits.
     if let Err(error) = nix::sys::prctl::set_pdeathsig(Signal::SIGTERM) {
         return error.into();
     }
@@ -98,8 +98,8 @@ impl Found {
 }
 
 /// Finds etcd: first at the path `given`, then at `QUORATE_ETCD`, then on `PATH`. Fails if `given`
-/// or `QUORATE_ETCD` names an unusable program. If `hurry` is false, the version check first runs
-/// at the lowest priority.
+/// or `QUORATE_ETCD` names an unusable program. If `hurry` is false, `etcd --version` is first
+/// tried at the lowest CPU priority.
 pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, StartError> {
     let named = std::env::var_os("QUORATE_ETCD").filter(|name| !name.is_empty());
     if let Some(path) = given.map(Path::to_path_buf).or(named.map(PathBuf::from)) {
@@ -113,8 +113,8 @@ pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, Sta
     };
     Ok(match examine(path, hurry).await? {
         Ok(program) => Found::Program(program),
-        // An old etcd, such as 3.3 on Ubuntu 22.04, is not an error: the host can still use the
-        // etcd of other hosts.
+        // An etcd program that is too old, such as 3.3 on Ubuntu 22.04, is not an error. The host
+        // can still be a client of the cluster.
         Err(why) => Found::Nothing(why),
     })
 }
@@ -174,9 +174,9 @@ pub(crate) fn scrubbed(mut command: Command) -> Command {
 
 type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
-/// The only thread that starts children. The kernel sends the parent-death signal when the thread
-/// that started the child ends, not when the process does. A tokio thread may end early, so it must
-/// not start children.
+/// The only thread that starts children. The kernel sends the parent-death signal as soon as the
+/// thread that started the child ends, even if the process keeps running. tokio may end its threads
+/// early, so they must not start children.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
 }
@@ -426,7 +426,7 @@ pub(crate) async fn end_orphans(data_dir: &Path) {
             );
             kill(Pid::from_raw(pid), signal).ok();
         }
-        // Poll, since waiting for a process that is not our child would need a process descriptor.
+        // Poll, since the process is not our child. Waiting for its exit would need a pidfd.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

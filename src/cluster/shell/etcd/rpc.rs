@@ -79,8 +79,8 @@ impl Rpc {
         }))
     }
 
-    /// Finds the status with requests that every host may send. This is the fallback for members
-    /// that report their status only to `root`.
+    /// Determines the status of a member with ordinary reads, which every host may send. This is
+    /// the fallback if the member allows only `root` to request its status.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -114,9 +114,9 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port, where etcd answers before it
-    /// has had a leader. etcd 3.4 panics if it is asked for its state before it has read its own
-    /// membership from its log. So this function asks for the list of members first. From 3.6 on,
-    /// the peer port serves only that list.
+    /// has had a leader. The function asks for the member list first, because etcd 3.4 panics on a
+    /// status request until it has read its own membership from its log. From 3.6 on, the peer port
+    /// serves only the member list.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {

@@ -78,7 +78,7 @@ fn free_bytes(path: &Path) -> Option<u64> {
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// Removes snapshots until `missing` more bytes are free. Returns the names of the removed ones.
+/// Removes snapshots to free `missing` bytes. Returns the names of the removed snapshots.
 fn make_room(folder: &Path, missing: u64, least: usize) -> Vec<String> {
     if missing == 0 {
         return Vec::new();
@@ -186,8 +186,8 @@ fn folder(state: &Path) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Removes the oldest snapshots, but never the one that was just `saved`. If the clock was ahead
-/// once, older files can have later times in their names.
+/// Removes the oldest snapshots, but never the one that was just `saved`. That file can look like
+/// the oldest: if the clock was once ahead, older files have later times in their names.
 fn prune(folder: &Path, saved: &Path) -> io::Result<()> {
     let surplus = snapshot::surplus(&names_in(folder)).into_iter().map(|name| folder.join(name));
     surplus.filter(|path| path != saved).try_for_each(fs::remove_file)

@@ -1,6 +1,6 @@
 //! Enables and disables authentication in etcd, and grants rights to hosts. Authentication requires
-//! a cluster with its own CA. Otherwise no agent could act as `root`, and the membership could no
-//! longer change.
+//! a cluster with its own CA. Without this CA, no agent could get a certificate for `root`, and
+//! only `root` may change the membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct AuthView {
     pub record: Option<AuthRecord>,
     /// The etcd users. Empty if this host may not list them.
     pub users: Vec<String>,
-    /// Why this host cannot change authentication.
+    /// Why this host cannot enable or disable authentication, if there is such a reason.
     pub obstacle: Option<String>,
 }
 
@@ -127,7 +127,8 @@ impl Operator {
         Ok(files)
     }
 
-    /// The deployers with a certificate that was not revoked.
+    /// Returns the machines that may deploy without an agent: those whose deployer certificate was
+    /// not revoked.
     pub async fn deployers(&self) -> Result<Vec<String>, String> {
         deployers(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
     }
@@ -246,8 +247,8 @@ async fn tell(agent: &Context, on: bool, channels: BTreeSet<String>) -> Result<(
     agent.store.txn(txn).await.map(drop).map_err(|why| why.to_string())
 }
 
-/// Whether authentication is enabled. Sends a request that only `root` may make, using this host's
-/// certificate, and checks whether etcd denies the request.
+/// Whether authentication is enabled. Sends a request that only `root` may make, but with this
+/// host's ordinary certificate. If etcd denies the request, authentication is enabled.
 async fn asks(agent: &Context) -> Result<bool, String> {
     let Some((authority, own)) = agent.tls.shown() else { return Ok(false) };
     let access: Arc<Access> = Access::new(None);

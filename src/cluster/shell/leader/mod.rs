@@ -1,7 +1,8 @@
 //! The controller, which changes the membership. It runs in the agent on the etcd leader's host.
 //!
-//! An agent acts as the controller only while it holds the newest claim to that role. It makes one
-//! change at a time, based on data that is at most 2 s old.
+//! An agent claims the controller role by writing a key to the store. It acts only until another
+//! agent writes a newer claim. It makes one change at a time, based on data that is at most 2 s
+//! old.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,22 +31,24 @@ use crate::store::{Store, StoreError};
 
 mod space;
 
-/// How often to check the cluster when nothing changes: members do not report when they fail.
+/// How often to check the cluster when nothing changes. The controller has to poll, because a
+/// member that fails sends no event.
 const CALM: Duration = Duration::from_secs(1);
 /// The shortest pause before the next check while a learner gets ready.
 const FORMING: Duration = Duration::from_millis(15);
-/// How long to batch events from the store while a learner gets ready. Every new host causes
-/// several events, and no other membership change can start before the learner is ready.
+/// While a learner gets ready, the controller collects store events for this long before its next
+/// check. Every new host causes several events. The delay costs nothing, because the next
+/// membership change has to wait for the learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
-/// How often to probe a learner that does not answer yet. Once its port is open, a probe waits for
-/// the answer, so this pause matters only until then.
+/// How often to probe a learner that does not answer yet. The interval matters only until the
+/// learner opens its port. After that, a probe blocks until the learner answers.
 const KNOCK: Duration = Duration::from_millis(5);
 /// The controller does not act on data older than this.
 const FRESH: Duration = Duration::from_secs(2);
 /// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
-/// The pause before a removed address is added again. If the removal and the addition happen within
-/// one second, etcd reports the new member as removed.
+/// The pause before a member is added at the address of a removed member. If the removal and the
+/// addition happen within one second, etcd reports the new member as removed.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished changes are kept.
 const HISTORY: usize = 200;
@@ -79,9 +82,9 @@ struct LeaderMemory {
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,
-    /// The last log lines about waiting hosts.
+    /// The most recently logged reasons why hosts have to wait for a membership change.
     said: Vec<String>,
-    /// Changes were made since the history was last shortened.
+    /// The membership has changed since old entries were last removed from the history.
     changed: bool,
 }
 
@@ -118,7 +121,8 @@ fn settings(agent: &Context) -> clocks::Settings {
     }
 }
 
-/// Returns the decision input that a new controller would read now through our own etcd.
+/// Reads the input for a membership decision through the local etcd, as a newly elected controller
+/// would.
 pub(super) async fn observation(agent: &Context) -> Option<DecisionInput> {
     let own = agent.rpc.probe(&agent.own_url).await?;
     let records = records(&agent.store).await.ok()?;
@@ -145,8 +149,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Runs the controller's checks while our etcd serves. `written` is the last explanation that this
-/// host wrote.
+/// Runs the controller's checks while the local etcd serves clients. `written` is the last
+/// explanation of a decision that this host wrote to the store.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
     // Connect only to our own etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));
@@ -196,8 +200,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // Also wake up when `claim` changes. The store's watch is not enough, because it reports
-        // this host's name claim before `claim` has been updated.
+        // Also wake up when `claim` changes. The watch on the store is not enough: when this host
+        // claims its host name, the event arrives before `claim` is updated.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -209,8 +213,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     }
 }
 
-/// Waits until one of these learners answers. Only the learners are probed, to avoid extra requests
-/// to the other members while they are busiest.
+/// Waits until one of these learners answers. The other members are not probed, because they are at
+/// their busiest while learners join.
 async fn answer(agent: &Context, learners: &[String]) {
     tokio::time::sleep(FORMING).await;
     let each = learners.iter().map(|url| {
@@ -233,8 +237,8 @@ async fn look(
     let mut at = Instant::now();
     let asked = agent.rpc.probe(&agent.own_url);
     let (own, found) = match memory.decides {
-        // This member led at the last check and most likely still leads, so read the records in
-        // parallel.
+        // This member was the leader at the last check and probably still is. So read the records
+        // without waiting for its status.
         true => tokio::join!(asked, async { Some(records(store).await) }),
         false => {
             let own = asked.await;
@@ -277,7 +281,7 @@ async fn look(
     if let Some(action) = decision.action {
         return act(&look, action).await;
     }
-    // These updates come last, since no host waits for them.
+    // Do the housekeeping last, since no host waits for it.
     keep_books(&look).await?;
     if std::mem::take(&mut memory.changed) {
         shorten(&look).await?;
@@ -291,8 +295,8 @@ async fn look(
     }
 }
 
-/// Claims the role of the controller. Returns `None` if this host has no claim to its own name, if
-/// another host was faster, or if our etcd is too slow for this role.
+/// Claims the role of the controller. Returns `None` if this host has not claimed its host name, if
+/// another host claimed the role first, or if the local etcd is too slow.
 async fn claim(
     agent: &Context,
     store: &EtcdStore,
@@ -336,8 +340,8 @@ async fn claim(
     Ok(done.applied.then_some(LeaderClaim { revision: done.revision }))
 }
 
-/// Writes to the store why the controller makes no further change, so that other hosts can show the
-/// reasons. An unchanged explanation is not written again.
+/// Writes an explanation to the store: the reasons why the controller changes nothing now. Other
+/// hosts show these reasons to users. An unchanged explanation is not written again.
 async fn explain(
     look: &ClusterLook<'_>,
     decision: &Decision,
@@ -418,7 +422,7 @@ async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, Stor
     order(look, &ticket, opened.revision).await
 }
 
-/// Takes the next step of an open ticket.
+/// Continues the pending membership change that `ticket` records.
 async fn go_on(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -439,7 +443,8 @@ async fn go_on(
     Ok(LookOutcome::Acted)
 }
 
-/// Makes the membership change of an open ticket, and any changes that directly follow from it.
+/// Makes the membership change that `ticket` records, and then any changes that directly follow
+/// from it.
 async fn order(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -452,8 +457,9 @@ async fn order(
     Ok(LookOutcome::Acted)
 }
 
-/// Makes one membership change, and returns the next ticket. If it is unclear whether etcd applied
-/// the change, the controller's next check finds out.
+/// Makes one membership change. If another change follows directly, returns the ticket (the stored
+/// record) of that change. If it is unclear whether etcd applied the change, the controller's next
+/// check finds out.
 async fn order_one(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -475,7 +481,8 @@ async fn order_one(
     match outcome {
         Ok(order) => {
             fault::change(ticket.kind, "made");
-            // After a slow change, the data are too old for the next decision.
+            // If the change took long, this check's view of the cluster is too old to decide on
+            // another change.
             let fresh = look.at.elapsed() <= FRESH;
             let next = change::next(ticket, look.seen, look.observation, now_seconds());
             let next = next.filter(|_| fresh);
@@ -491,8 +498,8 @@ async fn order_one(
     }
 }
 
-/// Closes a ticket and writes the resulting record updates in one transaction. Returns the next
-/// ticket.
+/// Marks the change in `ticket` as finished, and updates the affected records in the same
+/// transaction. Returns the ticket of the next change, if one follows.
 async fn close(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,

@@ -1,6 +1,6 @@
-//! Handles an etcd that has no cluster record yet. If agents run this etcd, the agent that created
-//! the cluster is about to write the record. In an external etcd, the first agent that connects
-//! writes the record.
+//! Handles an etcd that does not contain quorate's cluster record yet. If quorate agents run this
+//! etcd, the agent that created the cluster is about to write the record. In an external etcd, the
+//! first agent that connects writes the record.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::store::{Change, Compare, Op, Store, Txn};
 /// reported as missing.
 const FOUNDING: Duration = Duration::from_millis(500);
 
-/// Waits for the record from the host that creates the cluster. The record did not exist yet at
-/// `revision`.
+/// Waits until the host that creates the cluster has written the cluster record. The record did not
+/// exist yet at `revision`.
 pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRecord> {
     let key = keys::cluster();
     let record = async {
@@ -45,7 +45,8 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let record = ClusterRecord {
         v: keys::VERSION,
         uuid: uuid::Uuid::new_v4().to_string(),
-        // The token is empty, since no agent starts a member of an external etcd.
+        // etcd's cluster token is only needed to start a member, and agents start no members of an
+        // external etcd.
         token: String::new(),
         created: now_seconds(),
         epoch: 0,

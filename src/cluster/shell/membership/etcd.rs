@@ -1,4 +1,5 @@
-//! Starts etcd, asks for its status, and checks that the etcd at our URL is our own member.
+//! Starts the local etcd and asks for its status. Also checks that the etcd that answers at this
+//! host's URL really is this host's member.
 
 use std::io;
 use std::time::Duration;
@@ -24,19 +25,20 @@ use crate::store::Store;
 
 /// How often to poll a starting etcd, which does not report when it begins to serve.
 const READY_POLL: Duration = Duration::from_millis(30);
-/// How often a learner is asked whether it has been promoted, and a voter whether it has a leader.
+/// How often to poll the local etcd while a learner waits for its promotion, or while a voter waits
+/// for a leader.
 const LEARNER_POLL: Duration = Duration::from_millis(200);
 const VOTER_POLL: Duration = Duration::from_secs(1);
 
 /// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start,
-/// because it would vote as if it had never seen a write.
+/// because it would vote in elections without the writes that it has already acknowledged.
 pub(crate) fn is_forgetful(agent: &Context) -> bool {
     matches!(agent.folder.identity().phase, Phase::Member | Phase::Leaving)
         && agent.folder.data() != DataOwner::Ours
 }
 
-/// Waits until the other voters have a quorum and can remove our member, whose data are lost.
-/// Returns a description of the problem.
+/// Handles the loss of this member's etcd data: waits until the other voters have a quorum, so that
+/// they can remove the member. Returns a description of the data loss.
 pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
@@ -59,7 +61,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     let identity = agent.folder.identity();
     let sockets = agent.folder.socket_dir();
     std::fs::create_dir_all(&sockets)?;
-    // Remove the socket that a killed etcd may have left behind, or etcd could not listen.
+    // Remove the socket that a killed etcd may have left behind. etcd cannot listen while it
+    // exists.
     drop(std::fs::remove_file(sockets.join("client:0")));
     let data_dir = agent.folder.etcd_dir();
     let arguments = flags::arguments(&Child {
@@ -95,8 +98,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, first sleeps for the poll interval that
-/// `after` selects.
+/// Asks the local etcd for its status. If `after` is set, the function first sleeps for one poll
+/// interval, whose length depends on `after`.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,
@@ -197,7 +200,7 @@ async fn record_cluster(agent: &Context) {
         at: now_seconds(),
     };
     let txn = writes::found(&cluster, &size);
-    // The records exist afterwards, whether this transaction was applied or not.
+    // Only errors need a retry. If the transaction's condition fails, the records already exist.
     while let Err(error) = agent.store.txn(txn.clone()).await {
         tracing::warn!(%error, "cannot write the records of the new cluster, retrying");
         tokio::time::sleep(super::steps::AGAIN).await;

@@ -28,11 +28,11 @@ use crate::cluster::membership::{
 use crate::cluster::records::keys::NominateRecord;
 use crate::cluster::startup::Start;
 
-/// An event with additional data.
+/// An event for the state machine, with optional details.
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The name claim under which this host offered to run etcd.
+    /// The claim to the host name that this host held when it offered to run etcd.
     claim: Option<NameClaim>,
 }
 
@@ -121,8 +121,8 @@ struct MembershipRunner<'a> {
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// `held` is the name claim under which this host offered to run etcd. `lost` completes when
-    /// that claim ends.
+    /// `held` is the claim to the host name that this host held when it offered to run etcd. `lost`
+    /// completes when that claim ends.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }
@@ -166,7 +166,7 @@ impl<'a> MembershipRunner<'a> {
                 let tell = self.tell.clone();
                 Box::pin(async move {
                     let words = etcd::forgotten(agent, &tell).await;
-                    // The data may have been restored meanwhile.
+                    // Check again, since an operator may have restored the data during the wait.
                     let gone = etcd::is_forgetful(agent);
                     let cause = if gone { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
                     EventWithWords::with(Event::ChildEnded { cause, others: true }, words)
@@ -306,7 +306,7 @@ fn outcome(agent: &Context, result: io::Result<()>) -> EventWithWords {
     }
 }
 
-/// Returns the text for a reason.
+/// Returns the message that `why` selects, to explain this host's role.
 fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
     match why {
         Wording::Nothing => None,

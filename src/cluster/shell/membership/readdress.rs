@@ -1,13 +1,13 @@
-//! Updates the member list when this member's peer URLs have changed. A failure is harmless, since
-//! this member still opens its own connections to the other members. Learners are skipped, since
-//! etcd does not update them correctly.
+//! Updates the member list when this member's peer URLs have changed. A failed update is harmless,
+//! since this member can still connect to the other members. Learners are skipped, since etcd does
+//! not update their URLs correctly.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
 
-/// Asks another voter to correct our peer URLs in the list of members, if they have changed. If the
-/// URLs are unchanged, no request is sent: the other voters may be unable to answer until this
-/// member runs.
+/// Asks another voter to correct our peer URLs in the list of members, if they have changed.
+/// Otherwise, no request is sent, because the other voters may need this member for a quorum before
+/// they can answer.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

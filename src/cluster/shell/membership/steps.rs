@@ -1,6 +1,7 @@
-//! Steps of a membership that use the state directory and the store: create a cluster, find one,
-//! offer to run etcd, join after a nomination, and give up a member. The list of members, the token
-//! and the phase are stored before etcd starts.
+//! The steps of the membership state machine that use the state directory and the store. They
+//! create or find a cluster, offer to run etcd, join after a nomination by the controller, or give
+//! up this host's member. The member list, etcd's cluster token and the current phase are saved
+//! before etcd starts.
 
 use std::io;
 use std::time::Duration;
@@ -23,11 +24,11 @@ use crate::store::{Batch, Change, Store};
 
 /// The pause between two attempts of a step that depends on another host.
 pub(crate) const AGAIN: Duration = Duration::from_millis(500);
-/// How long the claim to this host's name may take before a delay is reported.
+/// If claiming the host name takes longer than this, the agent reports the delay.
 const NAMED: Duration = Duration::from_secs(5);
 
-/// Creates a cluster. The token is random, so that a host with an erased state directory creates a
-/// different cluster at the same address.
+/// Creates a cluster. etcd's cluster token is random. So if a host loses its state directory and
+/// creates a cluster at the same address, the new cluster gets another ID.
 pub(crate) fn found(agent: &Context) -> io::Result<()> {
     agent.folder.archive("found")?;
     agent.folder.update(|i| {
@@ -92,7 +93,8 @@ fn known(agent: &Context) -> Vec<Url> {
 }
 
 /// Reads the cluster record, and checks that the state directory belongs to that cluster. If the
-/// directory has no cluster yet, the cluster's IDs, token and timers are stored in it.
+/// directory belongs to no cluster yet, the function saves the cluster's IDs, token and etcd
+/// timeouts there.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join a cluster with the state directory",
@@ -133,8 +135,8 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Writes this host's offer to run etcd. The offer uses the lease of the host's name claim, and the
-/// function returns that claim.
+/// Writes this host's offer to run etcd. The offer has the same lease as the host's claim to its
+/// name, so both expire together. Returns that claim.
 pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
     loop {
@@ -157,14 +159,16 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
                 fault::point("volunteered");
                 return held;
             }
-            // Retry. If the name claim was lost, another task renews it in the meantime.
+            // Retry. If this host has lost the claim to its name, another task claims the name
+            // again in the meantime.
             _ => tokio::time::sleep(AGAIN).await,
         }
     }
 }
 
-/// Returns the nomination of this host and the revision that it was read at. If `seen` is a
-/// revision, it first waits for a change after that revision.
+/// Reads this host's nomination, which is the controller's instruction to start etcd. Also returns
+/// the revision of the read. If `seen` is set, the function first waits for a change after that
+/// revision.
 pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<NominateRecord>, i64) {
     let key = PerHost::Nominate.of(&agent.host);
     if let Some(revision) = seen
@@ -191,7 +195,8 @@ fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
     }
 }
 
-/// Prepares the state directory for a nomination.
+/// Prepares the state directory for joining as a member, after the controller has nominated this
+/// host.
 pub(crate) fn follow(agent: &Context, order: Option<&NominateRecord>) -> io::Result<()> {
     let order =
         order.ok_or_else(|| io::Error::other("the controller has not nominated this host"))?;
@@ -212,7 +217,7 @@ pub(crate) fn follow(agent: &Context, order: Option<&NominateRecord>) -> io::Res
     Ok(())
 }
 
-/// Archives the data and forgets the membership.
+/// Archives the etcd data, and forgets that this host was a member.
 pub(crate) fn abandon(agent: &Context, reason: &str) -> io::Result<()> {
     agent.folder.archive(reason)?;
     agent.folder.update(|i| i.forget_membership())?;
@@ -220,7 +225,8 @@ pub(crate) fn abandon(agent: &Context, reason: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Uses the certificate and rights of a host without a vote from now on.
+/// Gives up the certificate and the rights of a member. From now on, this host connects as an
+/// ordinary client.
 pub(crate) fn resign(agent: &Context) {
     agent.tls.resign();
     // Reconnect, since a connection keeps the certificate that it was opened with.
@@ -228,8 +234,9 @@ pub(crate) fn resign(agent: &Context) {
     agent.endpoints.reconnect();
 }
 
-/// Asks the controller to remove this host's member, if it has one. The etcd data is kept until the
-/// request is stored, since an operator may still be able to repair the data.
+/// Asks the controller to remove this host's etcd member, if there is one. The etcd data stays in
+/// place until this request is in the store, since an operator may still be able to repair the
+/// data.
 pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };

@@ -41,8 +41,8 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     let mut clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
     let refused = || seeds.iter().zip(found).filter(|(_, found)| **found == ProbeResult::Refused);
-    // Suggest the two likely causes: a standalone agent does not listen for clients, and by default
-    // an agent listens only on loopback.
+    // Suggest fixes for the two likely causes. A standalone agent does not listen for clients at
+    // all, and an agent in a cluster listens only on loopback by default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         clauses.push(
             "check that the agent there runs with --ideal-cluster-size and --client-urls".into(),

@@ -29,7 +29,7 @@ const OUTCOME: &str = "recovery.json";
 /// Recovers a state directory that no agent uses. It starts its own async runtime.
 ///
 /// # Errors
-/// One sentence; see [`run`].
+/// The same as for [`run`].
 pub fn offline(path: &Path, host: &HostName, wanted: &Recovery) -> Result<String, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|why| why.to_string())?;
@@ -116,7 +116,8 @@ async fn lost_quorum(
 }
 
 /// Returns the members of the cluster from the state directory. Earlier quorate versions did not
-/// store the list there. If the list is missing, this function starts etcd on the data and asks it.
+/// store the list there. If the list is missing, this function starts a temporary etcd on the
+/// existing data and asks that etcd.
 async fn members(
     folder: &StateFolder,
     etcd: &process::Program,
@@ -192,7 +193,7 @@ fn set_aside(folder: &StateFolder) -> std::io::Result<PathBuf> {
     Ok(at)
 }
 
-/// Makes this member the only one, and updates the records.
+/// Makes this member the only member of the cluster, and updates the cluster's records.
 async fn create_again(
     folder: &StateFolder,
     forced: &Private,

@@ -1,5 +1,5 @@
-//! Updates the cluster's records after a recovery: starts a new epoch, and removes the old members,
-//! claims and changes.
+//! Updates the cluster's records after a recovery. Increases the epoch, which counts recoveries,
+//! and removes the records of old members, host name claims and pending changes.
 
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ pub(crate) async fn renew(
     Ok(())
 }
 
-/// The key prefixes that a recovery deletes. They include the name claims, since the hosts of the
-/// old cluster may never return.
+/// The key prefixes that a recovery deletes. They include the claims to host names, since the hosts
+/// of the old cluster may never return.
 fn gone() -> Vec<String> {
     let mut prefixes =
         vec![keys::controller(), keys::change(), keys::decision(), keys::endpoints()];

@@ -59,8 +59,8 @@ impl Operator {
         Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
     }
 
-    /// Invalidates all tokens that the given host or deployer has used, since it still knows their
-    /// secrets.
+    /// Invalidates all tokens that the given host or deployer has used, because it could otherwise
+    /// use them again.
     ///
     /// # Errors
     /// The store does not answer.
@@ -82,8 +82,8 @@ impl Operator {
 }
 
 /// Returns the digests of the keys in a host's certificates, and whether the host was ever a
-/// member. Keys that are known to belong to other hosts are left out, because a host could falsely
-/// report them as its own.
+/// member. Keys of other hosts are left out. Otherwise, a host could report another host's key as
+/// its own and get that key revoked.
 async fn keys_of(agent: &Context, host: &str) -> Result<(BTreeSet<String>, bool), StoreError> {
     let prefixes =
         [PerHost::Issued.all(), PerHost::Host.of(host), keys::members(), keys::histories()];

@@ -59,8 +59,8 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // A rejected retry counts as success: the agent has exited since the first attempt, as the
-        // command requested.
+        // If the transaction was retried and its condition then failed, count that as success. The
+        // first attempt delivered the command, and the agent has already exited.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),
@@ -106,8 +106,8 @@ fn planned(host: &str, permitted: Permitted, begun: bool) -> Answer {
 /// Hands the leadership to a host.
 pub(super) async fn move_leader(agent: &Context, host: &str) -> Served {
     let mut known = context(agent).await?;
-    // Ask the members first: after an election, they know the new leader before the new controller
-    // has written a record.
+    // Ask the members who the leader is. Shortly after an election, the record in the store may
+    // still name the old leader.
     if let Some(id) = leader(agent).await {
         known.seen.leader = id;
     }

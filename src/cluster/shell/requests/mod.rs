@@ -117,9 +117,10 @@ async fn records(agent: &Context) -> Option<Records> {
     topology::records(&agent.store, &Records::for_requests(), READ).await.ok()
 }
 
-/// Reads the cluster state against which a requested change is checked. If the controller's
-/// explanation reports no quorum although the store answers, the explanation dates from an
-/// election. The function then waits briefly for a newer explanation.
+/// Reads the state of the cluster that is needed to check a requested change. The state comes from
+/// the explanation that the controller last wrote. If the store answers but the explanation reports
+/// no quorum, the explanation is outdated: it was written during an election. The function then
+/// waits briefly for a newer explanation.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {

@@ -16,8 +16,10 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
     let recovery = match recovery {
         Recovery::LostQuorum { from, peer, addresses_changed } => {
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery cannot ask the other voters if the certificates are outside the state
-            // directory. The agent has just asked them, so it sets `from` to skip that check.
+            // The recovery runs after the agent has stopped, and can only use certificates in the
+            // state directory. With other certificates, it cannot ask the other voters whether the
+            // quorum is lost. The agent has just asked them, so it sets `from`, which skips that
+            // check.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);
@@ -45,13 +47,13 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
     };
     let order = AgentOrder::Recover { request: request.into(), recovery };
     match agent.orders.try_send(order) {
-        Ok(()) => Ok(Answer::Said("the agent stops, recovers its state and restarts".into())),
+        Ok(()) => Ok(Answer::Said("the agent will stop, recover and restart".into())),
         Err(_) => Err(Answer::Refused("the agent is already stopping".into())),
     }
 }
 
-/// Checks that the quorum is lost, as far as a running agent can tell. Returns false if the
-/// recovery has to check the quorum later.
+/// Checks that the quorum is lost, as far as a running agent can tell. Returns false if the agent
+/// cannot finish the check, so that the recovery has to do it later.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     if view.quorum {

@@ -1,5 +1,5 @@
-//! `quorate cluster size [N]`: shows or changes the desired size. A change that another host made
-//! at the same moment is not overwritten.
+//! `quorate cluster size [N]`: shows or changes the desired size. The command does not overwrite a
+//! concurrent change from another host.
 
 use super::{Served, context, save_before};
 use crate::cluster::leader::decide::DecisionInput;
@@ -58,8 +58,8 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
     }
 }
 
-/// Whether the store contains exactly this record. If it does after a rejected retry, the first
-/// attempt succeeded and its response was lost.
+/// Whether the store contains exactly this record. A retried write fails if the first attempt
+/// succeeded but its response was lost. This check detects that case.
 async fn is_written(agent: &Context, record: &SizeRecord) -> bool {
     let now = agent.store.range(&keys::size()).await.ok();
     let entry = now.and_then(|now| now.entries.into_iter().find(|one| one.key == keys::size()));

@@ -16,8 +16,9 @@ use crate::cluster::startup::{Contact, Listed};
 use crate::cluster::state_folder::StateIdentity;
 
 /// How long a restarting member waits for the other members to answer. The wait is short, because
-/// members without a quorum may not answer until this member runs. It is still long enough to reach
-/// a healthy cluster on a slow network, which a cloned member must do before it starts etcd.
+/// members without a quorum may not answer until this member runs. But the wait must be long enough
+/// to reach a healthy cluster on a slow network. Otherwise, a cloned machine would start etcd
+/// before it learns that its host name is in use.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
@@ -67,8 +68,8 @@ pub(crate) async fn make(
         examined?;
     }
     match contact? {
-        // This member is not listed, so its data would be archived. Ask again first, and give every
-        // host enough time to answer.
+        // This member is missing from the member list, so the agent would archive its data. Before
+        // that, ask again and give every host enough time to answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }
@@ -111,8 +112,8 @@ async fn contact(
             // joined.
             continue;
         }
-        // If any list contains our member, try to start it: etcd itself knows whether the member
-        // was removed.
+        // If any host lists this member, try to start etcd. If the member was in fact removed, etcd
+        // detects that itself.
         let listed = listed || contacted.answer == Contact::Answers(Listed::Yes);
         contacted.answer = Contact::Answers(if listed { Listed::Yes } else { Listed::No });
         contacted.led |= led;
@@ -120,9 +121,9 @@ async fn contact(
     Ok(contacted)
 }
 
-/// Rejects a seed that is a peer port. A peer port answers clients too, so only the list of members
-/// shows the difference. The seed's name is resolved first, since the members may advertise IP
-/// addresses.
+/// Rejects a seed that is a peer port. A peer port also answers client requests, so the function
+/// compares the seed with the peer URLs in the member list. The seed's name is resolved first,
+/// since the members may advertise IP addresses.
 async fn peer_port(seed: &Url, members: &[Member]) -> Result<(), StartError> {
     let looked_up = tokio::net::lookup_host((seed.host.as_str(), seed.port)).await;
     let addresses: Vec<SocketAddr> = looked_up.map(Iterator::collect).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Starts this host's membership in the cluster. All checks run before the first task starts, and
-//! they do not change etcd's data.
+//! Starts this host's cluster tasks. All startup checks run before the first task starts, and they
+//! do not change etcd's data.
 
 mod contact;
 mod options;
@@ -32,7 +32,7 @@ use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
-/// How long the start waits for the name claim, if other members answer.
+/// How long a starting agent waits to claim its host name, if other members answer.
 const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
 /// the agent exits, since the failure would probably recur.
@@ -41,11 +41,11 @@ const SETTLED: Duration = Duration::from_secs(60);
 /// is rejected.
 const ORDERS: usize = 1;
 
-/// Starts the membership. Returns when all startup checks have passed, even if the cluster is still
-/// forming.
+/// Starts this host's cluster tasks. Returns when all startup checks have passed, even if the
+/// cluster is still forming.
 ///
 /// # Errors
-/// One sentence each; see [`StartError`].
+/// A startup check failed; see [`StartError`].
 pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let mut addresses = addresses(&config)?;
     let mut listen = listen(&addresses, config.flags.tls.join_port).await?;
@@ -60,8 +60,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // Run the etcd version check at normal priority if other hosts wait for this host, that is, if
-    // it creates the cluster or restarts as a member. A new host checks at low priority.
+    // Other hosts wait for this host if it creates the cluster or restarts as a member. In these
+    // cases, check etcd's version at normal CPU priority. A new host checks it at low priority.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -84,13 +84,14 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // Check the version only if the cluster has a leader. Otherwise the other members may be
-    // waiting for this member, and the check is left to etcd.
+    // Check that this etcd version can use the existing data, but only if the cluster has a leader.
+    // Without a leader, the other members may need this member for a quorum. So etcd is started
+    // anyway, and makes its own check.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
     {
-        tracing::warn!("{why}; until then, this host uses the etcd of the other members");
+        tracing::warn!("{why}; meanwhile, this host runs no etcd and acts as a client");
         (server, listen) = (Server::Nowhere(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
@@ -101,7 +102,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         Start::Found | Start::FoundAgain => tls.found()?,
         _ => tls.needs_token()?,
     }
-    // This host is not a member now, but may have been one in an earlier run.
+    // If this host is not a member now, it may still have a member's certificate and rights from an
+    // earlier run.
     let former = first == Start::Seek && identity.phase == Phase::None;
 
     let ours = !config.flags.no_server;
@@ -128,8 +130,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if this host would create its own cluster only because a seed's name wrongly
-/// resolves to this host.
+/// Rejects the start if the name of a seed wrongly resolves to this host, and the host would
+/// therefore create a new cluster.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -163,8 +165,8 @@ impl Server {
     }
 
     /// Returns a reason if this etcd is too new for the data that the previous etcd wrote.
-    /// Downgrades are not checked here. They are allowed while another member runs the older
-    /// version.
+    /// Downgrades are not checked here, because etcd allows them while another member still runs
+    /// the older version.
     fn cannot_follow(&self, folder: &state_folder::StateFolder) -> Option<String> {
         let last = Version::parse(&folder.identity().etcd?)?;
         let Server::Etcd(program) = self else { return None };
@@ -372,7 +374,7 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
     ClusterHandle { store, status, state, operator, orders, stop, task }
 }
 
-/// Runs the tasks until a stop is requested, and then shuts the membership down. If a task ends
+/// Runs the cluster tasks until a stop is requested, and then shuts them down. If a task ends
 /// unexpectedly, the agent restarts. An agent that has just started exits instead, since the task
 /// would fail again.
 async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
@@ -399,10 +401,10 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
     loops.end().await;
 }
 
-/// Starts all tasks of the membership, and returns them as `(loops, deciding, keeping)`. At
-/// shutdown, `keeping`, which runs the local member, ends first. `deciding` runs the controller and
-/// holds the name claim. It must end before the claim is released, or it would claim the name
-/// again. `loops` ends last.
+/// Starts all cluster tasks, and returns them in three groups: `(loops, deciding, keeping)`.
+/// `keeping` runs the local etcd member, and ends first at shutdown. `deciding` runs the controller
+/// and holds the claim to the host name. This group must end before the name is released, or it
+/// would claim the name again. `loops` contains all other tasks, and ends last.
 fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
     let (mut loops, mut deciding, mut keeping) =
         (Tasks::default(), Tasks::default(), Tasks::default());

@@ -10,15 +10,15 @@ use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
 use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
-/// How long the ports of an etcd may stay in use after its process is no longer visible: the kernel
-/// removes the command line of a process before it closes the sockets.
+/// How long the ports of an exiting etcd may stay in use after the process seems to be gone. The
+/// kernel removes the command line from `/proc` before it closes the sockets.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Rejects addresses that are in use or do not belong to this host. If a port is in use but has no
-/// visible owner, the check waits up to [`ENDING`], because the etcd of an earlier agent may still
-/// be exiting.
+/// Rejects addresses that are in use or do not belong to this host. If a port is in use but its
+/// process cannot be found, the check waits up to [`ENDING`]. The etcd of an earlier agent may
+/// still be exiting.
 pub(crate) async fn are_free(listen: &Listen) -> Result<(), StartError> {
     let deadline = Instant::now() + ENDING;
     loop {
@@ -68,7 +68,8 @@ fn taken(
         (None, Some(user)) => format!(" by a process of the user {user}"),
         (None, None) => String::new(),
     };
-    // If the process is not visible, use the user name: Debian's `etcd` service runs as `etcd`.
+    // If the process cannot be found, guess the service from the user name. Debian's `etcd` service
+    // runs as the user `etcd`.
     let service = owner.map_or(user, |owner| owner.service);
     let advice = match service {
         Some(service) if service == "etcd" => {

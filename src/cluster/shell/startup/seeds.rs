@@ -42,7 +42,7 @@ impl Names {
 pub(crate) struct Sorted {
     /// Other hosts.
     pub(crate) others: Vec<Url>,
-    /// Names of other hosts that resolve to this host.
+    /// Seeds that have the name of another host, but resolve to this host.
     pub(crate) mistaken: Vec<Url>,
 }
 
@@ -79,8 +79,9 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
         let everywhere = |own: &SocketAddr| own.ip().is_unspecified() && own.port() == at.port();
         listen.contains(at) || (listen.iter().any(everywhere) && is_here(at.ip()))
     };
-    // Only 127.0.1.1 marks a name as this host's own. Another name on loopback may be a mistake,
-    // and dropping that seed could make this host create a new cluster.
+    // A name counts as this host's own name only if it resolves to 127.0.1.1. A name that resolves
+    // to another loopback address may be a mistake. Dropping such a seed could make this host
+    // create a new cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

@@ -1,6 +1,6 @@
-//! The state directory: locked while the agent runs, readable only for its user, with
-//! `identity.json` written atomically. A directory of another host is rejected, and a start that
-//! fails leaves the directory unchanged.
+//! The state directory. It is locked while the agent runs, and only the agent's user can read it.
+//! `identity.json` is written atomically. The agent rejects a directory that belongs to another
+//! host. A failed start leaves the directory unchanged.
 
 pub mod reset;
 
@@ -64,7 +64,7 @@ pub struct StateFolder {
     taken: Taken,
 }
 
-/// A locked directory, with the data to restore its original state.
+/// A locked directory, and the data that is needed to undo all changes if the start fails.
 #[derive(Debug)]
 struct Taken {
     path: PathBuf,
@@ -99,7 +99,8 @@ impl Taken {
         if let Err(error) = undone {
             tracing::debug!(%error, "cannot restore the lock file of the state directory");
         }
-        // A directory stays if somebody has put a file into it meanwhile.
+        // Removing a directory fails if somebody has put a file into it meanwhile. The directory
+        // then stays.
         for folder in &self.made {
             if fs::remove_dir(folder).is_err() {
                 break;
@@ -183,9 +184,9 @@ impl StateFolder {
         noted.map(drop).map_err(io_error("cannot write", &self.identity_file()))
     }
 
-    /// Rejects a standalone agent if the directory belongs to a member or client of a cluster. Such
-    /// an agent would see no exports of other hosts, and would no longer recognise the files that
-    /// it collected from those hosts.
+    /// Rejects the start of a standalone agent if the directory belongs to a cluster. A standalone
+    /// agent sees no exports of other hosts, so it would no longer recognise the files that it
+    /// collected from them.
     ///
     /// # Errors
     /// The directory belongs to a cluster.
@@ -222,7 +223,7 @@ impl StateFolder {
     /// Changes the identity. After [`StateFolder::keep`], this returns once the change is on disk.
     ///
     /// # Errors
-    /// The identity cannot be written. It is unchanged in memory then.
+    /// The identity cannot be written. In that case, the copy in memory is not changed either.
     pub fn update(&self, change: impl FnOnce(&mut StateIdentity)) -> io::Result<StateIdentity> {
         let mut guard = self.guard();
         let mut next = guard.clone();
@@ -270,9 +271,8 @@ impl StateFolder {
         let archive = self.path().join("archive");
         fs::create_dir_all(&archive)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Names sort by age, so the oldest are removed first. Data of failed attempts to join are
-        // removed before all other archives, so that they never displace data that somebody may
-        // need.
+        // Names sort by age, so the oldest archives are removed first. Archives of failed attempts
+        // to join are removed before all others, so that they never displace useful data.
         let name = format!("{:012}.{:09}-{reason}", now.as_secs(), now.subsec_nanos());
         fs::rename(&data, archive.join(name))?;
         let all: Vec<PathBuf> =
@@ -337,8 +337,8 @@ impl StateFolder {
     }
 }
 
-/// Whether the agent created this archive automatically. Archives that result from a user's command
-/// end in `before-restore`, or have a timestamp in whole seconds.
+/// Whether the agent created this archive automatically. The name of an archive that a user's
+/// command created ends in `before-restore`, or has a timestamp without a fraction.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -385,7 +385,8 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that names the holder.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // The loop repeats only if another agent was rejected and removed its lock file.
+    // The loop repeats only if the lock file was removed meanwhile, by another agent whose start
+    // failed.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.
@@ -455,12 +456,13 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Finds the state directory below `root` that this machine used under its earlier name.
-/// Directories with an explicitly chosen host name are ignored.
+/// Finds the state directory below `root` that this machine used before its host name changed.
+/// Directories whose host name was set with `--hostname` are ignored.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {
-        // Containers have no machine ID to distinguish them.
+        // Without a machine ID, as in a container, it is unknown which directories belong to this
+        // machine.
         return None;
     }
     // A directory in use belongs to another running agent.

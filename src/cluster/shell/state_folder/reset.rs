@@ -9,11 +9,11 @@ use crate::cluster::shell::{now_seconds, state_folder};
 use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
 
-/// The files that belong to a cluster. The identity is copied, not moved, since it names the host
-/// of the directory.
+/// The files that belong to a cluster. `identity.json` is not in this list. It is copied instead of
+/// moved, since it says which host owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
-/// Files about other hosts: their exports, resources to remove after the exports are withdrawn, and
+/// Files about other hosts: their exports, the pending removals of collected resources, and
 /// certificates. If these files stayed, the host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
@@ -38,8 +38,8 @@ pub struct Keep {
     /// Keep the instance ID, the keys and the passwords. This must be false for a directory that
     /// was copied from another host.
     pub identity: bool,
-    /// Certificates, and the data about other hosts. A host needs them to rejoin a cluster that was
-    /// restored from a snapshot.
+    /// Keep the certificates and the data about other hosts. A host needs them to rejoin a cluster
+    /// that was restored from a snapshot.
     pub others: bool,
 }
 

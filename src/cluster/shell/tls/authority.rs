@@ -86,13 +86,14 @@ impl Authority {
         Ok(issued.pem())
     }
 
-    /// Issues a certificate for etcd's `root` user, who may do everything. It names no host, so its
-    /// holder cannot act as a server.
+    /// Issues a certificate for etcd's `root` user, who may do everything. The certificate contains
+    /// no host name, so it cannot be used for a server.
     pub(super) fn operator(&self, public: &[u8], validity: Validity) -> Result<String, String> {
         self.special(ROOT, (ExtendedKeyUsagePurpose::ClientAuth, &[][..]), public, validity)
     }
 
-    /// Issues a certificate for a deployer. Its holder cannot act as a server or as a host.
+    /// Issues a certificate for a machine that deploys without an agent. The certificate cannot be
+    /// used for a server, or to act as a host.
     pub(super) fn deployer(
         &self,
         name: &str,
@@ -104,7 +105,8 @@ impl Authority {
         self.special(name, said, public, validity)
     }
 
-    /// Signs the key of the CA that replaces this one.
+    /// Signs the public key of the next CA, so that hosts that trust this CA can verify its
+    /// successor.
     pub(super) fn confirm(&self, public: &[u8], validity: Validity) -> Result<String, String> {
         let said = (ExtendedKeyUsagePurpose::ServerAuth, &[CONFIRMED][..]);
         self.special("authority", said, public, validity)

@@ -47,8 +47,9 @@ async fn take(agent: &Context) {
             tokio::time::sleep(AGAIN).await;
         }
     }
-    // Voters with an earlier quorate version do not issue member certificates. If this host has
-    // none, it now issues one to itself.
+    // Voters that run an earlier quorate version do not mark certificates as member certificates.
+    // If this host's certificate lacks the mark, the host now uses the CA's key to issue itself a
+    // new one.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
@@ -64,8 +65,8 @@ async fn take_again(agent: &Context) {
     }
 }
 
-/// Records the key of the certificate that this host issued to itself. A certificate can be revoked
-/// only if its key is known.
+/// Records the public key of this host's self-issued certificate in the store. A certificate can be
+/// revoked only if its key is recorded.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()
@@ -109,7 +110,8 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     held.map_err(|fault| format!("the key does not belong to the CA certificate: {fault:?}"))
 }
 
-/// Whether a key belongs to the CA that issues certificates, which is the first in `authorities`.
+/// Whether a key belongs to the first CA in `authorities`, which is the CA that currently issues
+/// certificates.
 pub(super) fn issues(authorities: &str, key: &Secret) -> bool {
     let first = check::certificates(authorities.as_bytes()).ok();
     let first = first.and_then(|all| check::key_digest(all.first()?));

@@ -98,7 +98,7 @@ fn plain(presented: &str) -> String {
 /// errors, so this function verifies the certificate at a very early and a very late date.
 pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity> {
     let mut roots = RootCertStore::empty();
-    // Any CA will do, since rustls checks the dates first.
+    // The trusted CA does not matter here, since rustls checks the dates before the issuer.
     roots.add(certificate.clone()).ok()?;
     let roots = Arc::new(roots);
     let chain = std::slice::from_ref(certificate);
@@ -109,8 +109,8 @@ pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity
     }
 }
 
-/// Returns the SHA-256 of the public key in a certificate of the cluster's CA. The key is a point
-/// on P-256, at the end of the `SubjectPublicKeyInfo`.
+/// Returns the SHA-256 of the public key in a certificate that the cluster's CA issued. The key is
+/// a point on P-256, at the end of the `SubjectPublicKeyInfo`.
 pub(super) fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let described = parsed.subject_public_key_info();
@@ -125,7 +125,7 @@ pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> boo
     parsed.is_ok_and(|one| one.valid_dns_names().any(|known| known == name))
 }
 
-/// Whether the name of this host or deployer is the only one in a certificate.
+/// Whether the certificate contains the name of this host or deployer, and no other name.
 pub(super) fn names_only(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().eq([name.as_str()]))

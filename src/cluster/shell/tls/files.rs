@@ -96,8 +96,8 @@ pub(super) fn load_client(
         }
         Err(why) => return Err(bad(why.to_string())),
     }
-    // If `names` is empty, check a placeholder name and ignore a mismatch. rustls checks the issuer
-    // and the dates before the name.
+    // If `names` is empty, check a placeholder name and ignore a mismatch. The issuer and the dates
+    // are still verified, because rustls checks them before the name.
     let asked = if names.is_empty() { &["localhost".to_owned()] } else { names };
     for name in asked {
         match check::judge(&chain, Arc::clone(&roots), name, now) {
@@ -136,7 +136,8 @@ pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError
     let found = std::fs::metadata(file);
     let mode = found.map_err(|error| bad(format!("it cannot be read: {error}")))?;
     let mode = mode.permissions().mode() & 0o777;
-    // A group, such as Debian's ssl-cert, may have read access to a key.
+    // Allow read access for the file's group, because Debian shares keys through the group
+    // `ssl-cert`.
     if mode & 0o027 != 0 {
         let file = file.display();
         return Err(bad(format!(

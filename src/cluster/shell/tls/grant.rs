@@ -23,7 +23,7 @@ const TRIES: usize = 8;
 /// Why a request was rejected.
 pub(super) enum Denied {
     Refused(JoinRefusal),
-    /// A later attempt may succeed.
+    /// This host cannot handle the request now. A later attempt may succeed.
     Unable(String),
 }
 
@@ -54,8 +54,9 @@ impl Asker {
         if names::of_deployer(host).is_some() {
             // A deployer's certificate is for clients only, so the server name check below does not
             // work for it. Require instead that the deployer's name is the only name in the
-            // certificate. A voter that does not reserve deployer names might have issued this name
-            // to a host, but a host's certificate always has other names too.
+            // certificate. This excludes host certificates, which always contain further names. The
+            // exclusion matters because a voter that does not reserve deployer names may have
+            // issued this name to a host.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -79,8 +80,9 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address that `name` resolves to. All addresses of this
-    /// machine count as equal, since several agents can share them.
+    /// Whether the connection comes from an address that `name` resolves to. If the connection
+    /// comes from this machine, any address of this machine matches, since several agents can share
+    /// these addresses.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -124,9 +126,9 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
     Ok(record.map(|record| record.shared).unwrap_or_default())
 }
 
-/// Rejects a certificate request for a name or address of another running host. There are three
-/// exceptions: the request comes from that address, the host's certificate has the name already, or
-/// an operator has allowed hosts to share the name.
+/// Rejects a certificate request that contains a name or address of another running host. There are
+/// three exceptions. The request may come from that address. The sender's current certificate may
+/// already contain the name. Or an operator may have allowed hosts to share the name.
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,
@@ -153,8 +155,9 @@ pub(super) async fn own_names(
     Ok(())
 }
 
-/// Rejects a key that was not recorded when the host became a member. The host name alone proves
-/// nothing, since another host may reuse the name of a dead member.
+/// Checks that the sender is a member: its public key must be the key that was recorded when `host`
+/// became a member. The host name alone proves nothing, since another host may reuse the name of a
+/// dead member.
 pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<(), Denied> {
     let unable = |why: &str| Denied::Unable(why.to_owned());
     let members = agent.rpc.members(&agent.own_url).await;
@@ -194,7 +197,8 @@ pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), 
         let has = |entry: &Entry| {
             keys::read::<IssuedRecord>(&entry.value).is_some_and(|one| one.keys.contains(key))
         };
-        // Reject another host's key: two hosts never have the same key by chance.
+        // Reject a key that is recorded for another host. Two hosts never generate the same key, so
+        // it must have been copied.
         if issued.iter().any(|entry| entry.key != place && has(entry)) {
             return Err(JoinRefusal::KeyOfOther.into());
         }

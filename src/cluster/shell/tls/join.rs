@@ -1,5 +1,5 @@
-//! Gets the first certificate of a host in exchange for its join token, from the CA that the token
-//! names.
+//! Gets the first certificate of a host in exchange for its join token. The token identifies the CA
+//! that must issue the certificate.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const TRUSTED: &str = "the join token";
 const AGAIN: Duration = Duration::from_millis(250);
 
 impl Credentials {
-    /// Asks each seed once for a certificate, unless this host has one. It is not an error if no
-    /// seed answers.
+    /// Asks each seed once for a certificate, unless this host already has a certificate. It is not
+    /// an error if no seed answers.
     pub(in crate::cluster::shell) async fn admit(&self, seeds: &[Url]) -> Result<(), TlsError> {
         if !self.by_authority() || self.material.borrow().is_some() || seeds.is_empty() {
             return Ok(());

@@ -1,8 +1,9 @@
 //! The join port of a voter. It issues certificates to hosts with a token or a valid certificate,
 //! and sends the CA's key to members.
 //!
-//! Clients cannot block the port: the number of connections and the size and duration of a request
-//! are limited. At the connection limit, the server closes an old connection to accept a new one.
+//! Clients cannot block the port, because the server limits the number of connections, and the size
+//! and duration of each request. At the connection limit, the server closes an old connection to
+//! accept a new one.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -35,13 +36,15 @@ use crate::cluster::tls::names;
 use crate::cluster::tls::token::{self, JoinRefusal, Judged};
 use crate::store::{Compare, Op, Store, Txn};
 
-/// The maximum number of concurrent clients. It lets a few racks of hosts start together.
+/// The maximum number of concurrent clients. This is enough for a few racks of hosts that start
+/// together.
 const CONNECTIONS_MAX: usize = 64;
 /// The time limit for a client's whole connection.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after a client could not be accepted, or the port was not available.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How many times to check a token again if other hosts use it at the same moment.
+/// How many times to retry recording the use of a token if other hosts use the token at the same
+/// moment.
 const TRIES: usize = 8;
 /// The maximum number of rejections that are logged per minute, so that clients cannot flood the
 /// log.

@@ -77,8 +77,9 @@ pub(in crate::cluster::shell) async fn mint_shared(
     let when = vec![Compare::Missing(key.clone())];
     let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
     let done = store.txn(Txn { when, then: vec![put] }).await.map_err(failed)?;
-    // A retry fails if the first attempt succeeded and its response was lost. An identical record
-    // proves that success, since no other host knows the secret.
+    // A retry fails if the first attempt succeeded and its response was lost. In that case, the
+    // store contains exactly this record. No other host can have written it, since only this host
+    // knows the token.
     let ours = done.applied
         || (done.repeated && {
             let now = store.range(&key).await.map_err(failed)?;
@@ -90,8 +91,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     }
 }
 
-/// Issues a certificate with which this host acts as etcd's `root`. It has the same key and expires
-/// at the same time as the certificate in `material`.
+/// Issues a certificate with which this host acts as etcd's `root`. It has the same key and the
+/// same expiry time as the certificate in `material`.
 pub(super) fn operator(material: &Material, key: &Secret) -> Option<String> {
     let authority = Authority::load(material.authority.clone(), key).ok()?;
     let public = authority::public(&material.own.as_ref()?.1).ok()?;

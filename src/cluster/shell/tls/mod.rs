@@ -84,7 +84,7 @@ pub(super) struct Credentials {
     member: AtomicBool,
     /// How long certificates issued by this host are valid, in seconds.
     lifetime: u64,
-    /// Describes the trusted CAs in errors.
+    /// A description of the trusted CAs, for error messages.
     trusted: String,
 }
 
@@ -155,7 +155,8 @@ impl Credentials {
         self.key().is_some() && self.material().is_some()
     }
 
-    /// Creates a certificate for the operator unless there is one, and returns its files.
+    /// Creates a certificate with which an administrator can use etcdctl as `root`, unless it
+    /// already exists. Returns the paths of the certificate and its key.
     pub(super) fn save_operator(&self) -> io::Result<[PathBuf; 2]> {
         let files = [self.folder.join(OPERATOR_CERT), self.folder.join(OPERATOR_KEY)];
         if files.iter().all(|file| file.exists()) {
@@ -239,8 +240,8 @@ impl Credentials {
         }
     }
 
-    /// Rejects the seeds if a handshake shows that they can never accept this host. The check
-    /// passes if one seed answers. Seeds are not rejected merely because they do not answer.
+    /// Fails if a TLS handshake shows that the seeds can never accept this host. The check passes
+    /// if one seed answers. Unreachable seeds do not make it fail.
     pub(super) async fn examine(
         &self,
         addresses: &Addresses,

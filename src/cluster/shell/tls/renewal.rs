@@ -26,7 +26,7 @@ use crate::store::{Entry, Store};
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 /// How many times to request a member certificate before etcd starts without one.
 const TRIES: usize = 8;
-/// The warning about a failed renewal is logged once per this many failures.
+/// A failed renewal is logged again only after this many further failures.
 const TELL_AGAIN: u32 = 3600;
 
 /// Loads certificate files again after somebody has replaced them.
@@ -115,9 +115,9 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
     tls.accept(anybody(agent, join::CERTIFICATE, &request).await?)
 }
 
-/// Gets a member certificate before etcd starts. Voters with an earlier quorate version issue an
-/// ordinary host certificate instead. The cluster accepts that certificate as long as it has such
-/// voters.
+/// Before etcd starts, gets a certificate that marks this host as a member. Voters that run an
+/// earlier quorate version issue an ordinary host certificate instead. As long as the cluster has
+/// such voters, it also accepts ordinary certificates from members.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -138,8 +138,8 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Configures the local etcd to accept only peers with a member certificate, once the store has a
-/// record of every member's certificate. The setting takes effect at etcd's next start.
+/// Waits until the store has a record of every member's certificate. Then configures the local etcd
+/// to accept only peers with a member certificate. The setting takes effect at etcd's next start.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -154,8 +154,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Wait until all hosts report their keys. A host without a reported key runs an earlier
-            // quorate version, and `members_only` would keep it from becoming a member.
+            // Wait until every host reports its public key. A host that reports no key runs an
+            // earlier quorate version, and could not become a member once `members_only` is set.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())
@@ -165,7 +165,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
-                tracing::warn!("cannot require member certificates between members: {why}");
+                tracing::warn!("cannot restrict peer connections to members: {why}");
             }
         }
     };

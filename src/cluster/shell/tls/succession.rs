@@ -20,7 +20,8 @@ use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, S
 use crate::cluster::tls::token::digest;
 use crate::store::{Op, Store, Txn};
 
-/// The first and the longest pause before checking again whether another host has done its part.
+/// The initial and the maximum pause between checks whether another host has finished its part of a
+/// stage.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
 /// Carries out this host's part of each CA replacement until this future is dropped.
@@ -167,7 +168,7 @@ fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
 pub(super) fn issuer(material: &Material) -> Result<String, String> {
     let issued = |one: &(String, String)| {
         let alone = Material { authority: one.1.clone(), own: material.own.clone() };
-        // Any name will do, since rustls checks the issuer before the name.
+        // The name does not matter here, since rustls checks the issuer before the name.
         !matches!(
             alone.check("localhost", now_seconds()),
             Err(check::Fault::Issuer | check::Fault::Other(_))
@@ -188,7 +189,8 @@ impl Credentials {
     }
 
     /// Records which CAs were replaced. A restarted agent may still have its original join token,
-    /// and needs this record to recognise that the token names an older CA, not a newer CA.
+    /// which names a replaced CA. Without this record, the agent would mistake that CA for a newer
+    /// one.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();
@@ -227,7 +229,7 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
         // Resume an unfinished replacement if a member has the new key. Otherwise the key was lost
-        // with the host that created it, and the next arm creates another CA.
+        // with the host that created it, and the next match arm creates another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {

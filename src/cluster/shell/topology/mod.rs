@@ -18,7 +18,7 @@ use crate::store::{Store, StoreError};
 
 pub(super) mod status;
 
-/// No time limit: the store itself gives up after a while.
+/// The caller sets no time limit of its own, and relies on the timeout of the store client.
 pub(super) const UNLIMITED: Duration = Duration::MAX;
 
 /// The revision for a watch that needs only new changes.
@@ -84,8 +84,8 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
 }
 
 /// Reads the cluster through our own etcd. Returns `None` if the cluster has no records yet, or if
-/// our etcd does not answer. The caller reads `records` first, and that linearizable read ensures
-/// that the member list is current.
+/// our etcd does not answer. The caller must read `records` first. That read is linearizable, so
+/// afterwards the member list of the local etcd is up to date.
 pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -> Option<Topology> {
     records.cluster.as_ref()?;
     let (cluster, members) = agent.rpc.members(&agent.own_url).await?;

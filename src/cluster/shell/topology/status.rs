@@ -23,7 +23,7 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::last_members;
 use crate::cluster::topology::status::{ClusterView, MemberView, Role};
 
-/// How often to probe the members, which do not report when they stop.
+/// How often to probe the members. Polling is needed because a member that stops sends no event.
 const LOOK: Duration = Duration::from_secs(1);
 /// How often a host that is not a member probes a healthy cluster. Polling is needed because an
 /// external etcd sends no event when its members are replaced.
@@ -92,7 +92,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             }
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
-                // Notify after every probe, since the event is ignored while etcd is being spawned.
+                // Repeat the notification after every probe, since the state machine ignores it
+                // while etcd is being started.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {
@@ -151,10 +152,10 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Whether this host's member was removed while its etcd waits for a leader. The local etcd cannot
-/// learn of the removal if all other members have changed their addresses. A quorum of voters must
-/// confirm the removal, because a lagging voter returns an old list. Every quorum includes a voter
-/// that knows the latest change.
+/// Whether this host's member was removed from the cluster while the local etcd waits for a leader.
+/// The local etcd cannot learn of the removal if all other members have changed their addresses. A
+/// single voter may lag and return an old member list, so a quorum of voters must confirm the
+/// removal. Every quorum includes a voter that knows the latest change.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);
@@ -191,7 +192,8 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
 }
 
 /// Returns the current state of the cluster. If no member answers, it returns the last known state
-/// with a note. `met` is the member list from the first contact, used if there is no earlier state.
+/// with a note. If there is no earlier state, it uses `met`, the member list from the first contact
+/// with the cluster.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
     let expected = identity.cluster_id?;
