@@ -12,7 +12,7 @@ pub(crate) fn point(step: &str) {
     }
     let Ok(wanted) = std::env::var("QUORATE_FAULT") else { return };
     let (wanted, file) = wanted.split_once('@').map_or((&*wanted, None), |(w, f)| (w, Some(f)));
-    assert!(wanted.strip_suffix('!') != Some(step), "QUORATE_FAULT makes this task panic");
+    assert!(wanted.strip_suffix('!') != Some(step), "a test wanted this task to end here");
     if wanted == step && file.is_none_or(|file| std::fs::remove_file(file).is_ok()) {
         nix::sys::signal::raise(nix::sys::signal::Signal::SIGKILL).ok();
     }
