@@ -84,7 +84,7 @@ fn compile_with_four_edges_each(bencher: Bencher<'_, '_>, n: usize) {
     bencher.bench(|| graph::compile(&program, &[]));
 }
 
-/// Measures the comparison of two equal graphs, which keeps all vertices.
+/// Measures `Graph::keep` for two equal graphs, so that every vertex is reused.
 #[divan::bench(args = SIZES)]
 fn keep_of_an_equal_graph(bencher: Bencher<'_, '_>, n: usize) {
     let (old, new) = (compiled(n, none), compiled(n, none));

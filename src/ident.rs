@@ -132,7 +132,7 @@ pub fn decode_segment(segment: &str) -> Option<String> {
     (encode_segment(&text) == segment).then_some(text)
 }
 
-/// How many characters of a text from another host appear in a message.
+/// The maximum number of characters that a message quotes from another host's text.
 const MAX_SHOWN: usize = 80;
 
 /// Prepares text from another host for a message: one line, limited length, no control characters.

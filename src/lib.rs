@@ -31,7 +31,8 @@
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-// Cargo rebuilds the library if this variable has changed: see `.cargo/config.toml`.
+// Makes cargo rebuild the library when the path of the checkout changes. `.cargo/config.toml` sets
+// this variable to that path.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 #[doc(hidden)]

@@ -82,7 +82,7 @@ impl Counters {
     }
 }
 
-/// The current values, read for each request.
+/// The current values of the metrics. The agent reads them for each metrics request.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
     /// Number of resources by kind and state.

@@ -48,7 +48,7 @@ pub(crate) struct Input<'a> {
     pub(crate) site: &'a Arc<Site>,
     /// The exports of all hosts.
     pub(crate) exports: &'a [Arc<Export>],
-    /// Whether these exports are complete.
+    /// Whether the agent has read all exports from the store.
     pub(crate) known: KnownExports,
     /// Command-line settings that apply to every resource.
     pub(crate) overrides: &'a Overrides,
@@ -61,15 +61,15 @@ pub(crate) struct Plan {
     /// False if the graph leaves out exports that this host may have applied earlier. The agent
     /// must then leave the resources from those exports unchanged.
     pub(crate) is_whole: bool,
-    /// True if the graph differs from the previous graph at most in the field values of collected
-    /// resources. The exports of this host are then unchanged.
+    /// True if only field values of collected resources have changed since the previous graph, or
+    /// nothing has. The exports of this host are then unchanged.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// The resources that the agent must remove after its next start if no host exports them by
-    /// then.
+    /// Collected resources that the agent records for its next start. After that start, the agent
+    /// removes those that no host exports any more.
     pub(crate) pending_removals: Vec<Collected>,
 }
 
@@ -83,11 +83,11 @@ pub(crate) struct Planner {
     misnamed: Option<String>,
     /// The resources of other hosts that this host applies.
     collected: Vec<Collected>,
-    /// Events since the last step: the resources that were removed, and the rules whose current
-    /// exports an operator has accepted.
+    /// The resources that were removed since the last step. `accepted` lists the rules whose
+    /// current exports an operator has accepted since then.
     removed: Vec<ResourceId>,
     accepted: Vec<Arc<str>>,
-    /// The results of the last step, even if it returned no graph.
+    /// This field and the three below describe the last step, even if that step returned no graph.
     is_unread: bool,
     is_waiting: bool,
     next_look: Option<Duration>,
@@ -135,8 +135,8 @@ impl Planner {
         Planner { collected: collected.to_vec(), ..Planner::default() }
     }
 
-    /// Plans the graph that should run now. If the program has mistakes, returns them, and keeps
-    /// the previous graph and the collected resources.
+    /// Plans the graph that should run now. If the program has mistakes, the planner returns them
+    /// and keeps its previous graph and collected resources.
     pub(crate) fn step(
         &mut self,
         now: Duration,
@@ -145,8 +145,8 @@ impl Planner {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
-            // Check for duplicates before the rules are evaluated, so that a rejected program does
-            // not change the rules' timers or their last sets of exports.
+            // Check for duplicates before the rules are evaluated. A rejected program must not
+            // change the rules' timers, or the exports that each rule remembers.
             declared_twice(&program.on_host(me))?;
         }
         let removed = std::mem::take(&mut self.removed);
@@ -250,8 +250,9 @@ impl Planner {
         }
     }
 
-    /// Makes the next step apply the current exports of a rule that is keeping its last set of
-    /// exports. Returns false if the rule is not in that state.
+    /// Makes the next step apply the current exports of a rule, although more exports have
+    /// disappeared than its `max_drop` allows. Returns false if the rule is not keeping its
+    /// previous exports for that reason.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -268,7 +269,7 @@ impl Planner {
         self.next_look
     }
 
-    /// Whether some exports that the rules select from were never read.
+    /// Whether the agent has not yet read all exports that its rules select from.
     pub(crate) fn is_unread(&self) -> bool {
         self.is_unread
     }
@@ -333,8 +334,8 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. Resources without `hosts` were already
-/// compared when the file was read.
+/// Reports resources that are declared twice on this host. The parser has already checked the
+/// resources without `hosts` for duplicates.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {
         return Ok(());

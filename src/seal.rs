@@ -3,8 +3,8 @@
 //! The data is encrypted once with its own content key (ChaCha20-Poly1305). This key is encrypted
 //! for each host with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). All random values
 //! are derived from the sender's private key, the data and the recipients. Sealing the same data
-//! again therefore gives the same bytes. An observer learns only that the data is unchanged. A bad
-//! random number generator cannot weaken the encryption.
+//! again therefore gives the same bytes. This reveals to an observer only that the data is
+//! unchanged. Because sealing uses no random number generator, a bad generator cannot weaken it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -159,7 +159,7 @@ impl PrivateKey {
         let mut made = Zeroizing::new([0; KEY_BYTES]);
         Hkdf::<Sha256>::new(Some(&*self.seed), &all)
             .expand(label, &mut *made)
-            .expect("so few bytes can always be derived");
+            .expect("HKDF can always derive 32 bytes");
         made
     }
 }

@@ -342,8 +342,8 @@ fn changes_beyond_burst_are_healed_one_at_a_time() {
         wait_for(5, "the file is back", right);
     }
     let took = started.elapsed().as_secs_f64();
-    // The first three changes use the burst. Each later change waits for a token, at one token per
-    // second.
+    // `burst` lets the agent repair the first three changes at once. After that, `limit` allows one
+    // repair per second.
     assert!((0.8..5.0).contains(&took), "{took} s");
 }
 
@@ -390,8 +390,8 @@ fn sighup_retries_failed_resources() {
     agent.status_where(5, "it is well", |one| state_of(one, "exec[e]") == "ok");
 }
 
-/// Each graph has eight commands of one second, and its longest path has at most three.
-/// `cargo xtask bench` measures times below a second.
+/// Each graph has eight commands that take one second each. Its longest path has at most three
+/// commands. This test is coarse; `cargo xtask bench` measures the overhead precisely.
 #[test]
 fn graph_takes_as_long_as_its_longest_path() {
     let graphs = [
@@ -410,7 +410,7 @@ fn graph_takes_as_long_as_its_longest_path() {
     });
 }
 
-/// The time that an agent needs for eight steps of a second with these edges.
+/// The seconds that an agent needs to run eight one-second commands with these edges.
 fn seconds_of_steps(edges: &[&str]) -> f64 {
     let site = Site::new();
     let mut text = String::from("graph: g\nresources:\n  exec:\n");

@@ -50,7 +50,8 @@ fn refusal(result: Result<ClusterHandle, StartError>) -> (u8, String) {
     }
 }
 
-/// `cargo xtask bench cluster --rows A1` measures all sizes.
+/// This test covers only three agents. `cargo xtask bench cluster --rows A1` measures all cluster
+/// sizes.
 #[tokio::test(flavor = "multi_thread")]
 async fn three_agents_form_a_cluster_within_5_seconds() {
     let started = Instant::now();
@@ -179,7 +180,8 @@ async fn wiped_seed_creates_a_separate_cluster() {
     healthy(&[&second, &third], 2).await;
     assert_eq!(uuid(&second), old);
     assert_eq!(get(&first.store, "/quorate/1/kv/b").await, None);
-    // A restarted member finds its own cluster although its seed belongs to another.
+    // A restarted member returns to its own cluster, although its seed now belongs to the new
+    // cluster.
     stop(second, StopMode::Stay).await;
     let second = begin(&sites[1], &[&sites[0]]).await;
     healthy(&[&second, &third], 2).await;
@@ -232,7 +234,8 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     stop_all([handle]).await;
 }
 
-/// Runs twice: as the test, and in a child process as the agent that is killed.
+/// This function runs in two processes. The test starts it again in a child process, where it acts
+/// as the agent that gets killed.
 #[test]
 fn killed_agent_leaves_no_etcd_and_rejoins() {
     const NAME: &str = "killed_agent_leaves_no_etcd_and_rejoins";

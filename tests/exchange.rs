@@ -1,5 +1,5 @@
-//! Exports between hosts over a real etcd: what a collecting host receives and reads, what remains
-//! after a store is lost, and real agents that exchange files.
+//! Tests exports between hosts over a real etcd. The tests cover the events and reads of a
+//! collecting host, the loss of the store, and real agents that exchange files.
 //!
 //! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
 //! directory, and fail if it is missing.
@@ -287,8 +287,8 @@ fn content(view: &ExportsView, name: &str) -> Option<String> {
     }
 }
 
-/// Simulates hosts that exist only as keys in the store. Each has ten exports, and `count` is the
-/// total.
+/// Simulates hosts that exist only as keys in the store. Writes `count` exports in total, ten for
+/// each host.
 async fn thousand(store: &dyn Store, count: usize) {
     for number in 0..count / 10 {
         let me = host(&format!("n{number}"));
@@ -305,7 +305,8 @@ async fn thousand(store: &dyn Store, count: usize) {
         let value = Presence::new("i", &number.to_string()).encode();
         txns[0].then.push(Op::Put { key: keys::presence(&me), value, lease: None });
         for txn in txns {
-            // Ignore whether the write was applied: after a retry, etcd reports that it was not.
+            // Ignore the `applied` flag: if the client retries a write that has already succeeded,
+            // etcd reports the retry as not applied.
             store.txn(txn).await.expect("etcd answers");
         }
     }
@@ -363,8 +364,8 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     .await;
     assert_eq!(store.ranges.load(Ordering::SeqCst), 0, "nothing is read as a whole");
     let read = store.changed.load(Ordering::SeqCst);
-    // The reads may include the host's own presence and key, if they were written around the
-    // disconnection.
+    // Allow two extra reads: the host may have written its own presence record and public key while
+    // the connection broke.
     assert!((2..=4).contains(&read), "{read} values for one record and its publisher key");
 }
 

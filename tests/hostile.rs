@@ -69,7 +69,7 @@ fn link(path: &Path, target: &str) {
     std::os::unix::fs::symlink(target, path).expect("a link");
 }
 
-/// Names that are too long for a comparison letter by letter.
+/// Names so long that comparing them for a "did you mean" hint would take far too long.
 fn long_names(path: &Path) {
     let long = "a".repeat(1 << 20);
     write(
@@ -232,7 +232,8 @@ fn running_agent_keeps_its_graph_after_hostile_edits() {
     wait_for(10, "the file is made", right);
     for hostile in &ALL {
         let name = hostile.name;
-        // A directory can only replace another directory.
+        // Remove the file first, because one input is a directory, which cannot be renamed over a
+        // file.
         std::fs::remove_file(site.path("site.yaml")).expect("the file goes");
         put(&site, hostile);
         let error = |status: &serde_json::Value| {
@@ -279,6 +280,7 @@ fn longest_possible_chain_is_accepted() {
     let output = Command::new(PROGRAM).args(["check", &site.fill("DIR/site.yaml")]).output();
     let output = output.expect("the program starts");
     let said = String::from_utf8_lossy(&output.stderr);
-    // The file must be accepted. A file rejected for its size would not test the chain.
+    // The file must be accepted. If it were rejected as too large, the long chain of edges would
+    // never be checked.
     assert_eq!(output.status.code(), Some(0), "{said:.2000}");
 }

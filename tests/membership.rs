@@ -1,6 +1,6 @@
 //! Simulates whole agents that create, run and leave one cluster. Agents and their etcds are
 //! killed, frozen and stopped. Networks fail, disks are full or lose their data, messages get lost,
-//! and controllers are slow. Only the pure parts of the agent take part.
+//! and controllers are slow. The simulation runs only the agent's decision code, which does no I/O.
 //!
 //! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds, and
 //! `QUORATE_SEED=S` repeats the seed that a failure names.
@@ -16,7 +16,7 @@ mod world;
 
 use world::World;
 
-/// Number of seeds without `QUORATE_SEEDS`.
+/// The number of seeds to try if `QUORATE_SEEDS` is not set.
 const SEEDS: u64 = 200;
 
 fn asked(name: &str) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! Simulates whole agents, their disks and one shared store. Agents crash and restart, connections
 //! break, requests and answers get lost, events arrive late, and files are edited and destroyed.
-//! Only the pure parts of the agent take part.
+//! The simulation runs only the agent's decision code, which does no I/O.
 //!
 //! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds, and
 //! `QUORATE_SEED=S` repeats the seed that a failure names.
@@ -14,7 +14,7 @@ mod world;
 
 use world::World;
 
-/// Number of seeds without `QUORATE_SEEDS`.
+/// The number of seeds to try if `QUORATE_SEEDS` is not set.
 const SEEDS: u64 = 100;
 
 fn asked(name: &str) -> Option<u64> {

@@ -1,5 +1,5 @@
-//! Limits of one evaluation of an expression or template, for any source and any exports: 64 MiB of
-//! memory and, in a release build, 50 ms of processor time.
+//! Checks that no evaluation of an expression or template exceeds its limits, whatever the source
+//! and the exports. The limits are 64 MiB of memory and, in a release build, 50 ms of CPU time.
 //!
 //! `QUORATE_CASES=N` tries N random sources. A failure names its source.
 

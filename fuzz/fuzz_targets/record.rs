@@ -1,7 +1,7 @@
-//! Decodes arbitrary bytes as a record, a body, a publisher, a presence, a policy and a deploy.
-//! Invalid bytes must be rejected with a reason. A decoded value must survive a round trip. The
-//! target recomputes the record's digest, because almost every input would otherwise fail the
-//! digest check.
+//! Decodes arbitrary bytes as each type of value in the store: an export's record and body, a
+//! host's publisher and presence records, the export policy, and a deploy. Invalid bytes must be
+//! rejected with a reason. A decoded value must survive a round trip. This fuzz target recomputes
+//! the record's digest, because almost every input would otherwise fail the digest check.
 
 #![no_main]
 
@@ -47,7 +47,7 @@ fn body(bytes: &[u8]) -> Content {
     content_of(&Body { digest, size: bytes.len() }, bytes)
 }
 
-/// The record with the correct digest.
+/// Returns the record in `bytes` with its digest recomputed, so that it passes the digest check.
 fn mended(bytes: &[u8]) -> Option<Vec<u8>> {
     let Ok(Json::Object(mut map)) = serde_json::from_slice(bytes) else { return None };
     let fields = serde_json::to_vec(map.get("fields")?).ok()?;
@@ -80,7 +80,7 @@ fn read(bytes: &[u8]) {
     assert_eq!(decode_any("file", &encode("file", &record)), decoded);
 }
 
-/// Encodes fields as a body that is separate from its record, and decodes both.
+/// Encodes a record whose fields are stored in a separate body. Checks that both parts decode.
 fn apart(fields: &Fields) {
     let record = Record {
         generation: 1,

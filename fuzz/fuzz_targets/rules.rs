@@ -36,7 +36,7 @@ fuzz_target!(|text: &str| {
     }
 });
 
-/// The exports for inputs that contain only rules.
+/// The default exports, used if the input contains only rules.
 const EXPORTS: &str = r#"{"v":1,"exports":[
     {"from":"web1","kind":"file","name":"a","labels":{"role":"web"},
         "fields":{"path":"/etc/a","content":"one","mode":"0644"}},

@@ -1,6 +1,6 @@
 //! Arbitrary bytes in place of a sealed field must fail to decrypt, without a panic. The recipients
-//! of a sealed field can decrypt it, but not after it was modified. The target also tries arbitrary
-//! bytes as a key.
+//! can decrypt a sealed field only if it was not modified. The target also tries arbitrary bytes as
+//! a key.
 
 #![no_main]
 
@@ -32,7 +32,7 @@ fuzz_target!(|input: (&str, &[u8], u16, u8, &str, &[u8])| {
     for text in [text, key.as_str()] {
         if let Some(key) = PublicKey::parse(text) {
             assert_eq!(key.to_string(), text);
-            // Some keys are invalid and are rejected.
+            // Ignore the result: a key that parses may still be invalid for encryption.
             let one = BTreeMap::from([("lb1".to_owned(), key)]);
             let _ = sealer.seal(context.as_bytes(), plain, &one);
         }

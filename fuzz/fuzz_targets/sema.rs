@@ -1,5 +1,5 @@
-//! A lock is `NAME` or `NAME:COUNT` with a count of at least 1. Everything else is rejected, and a
-//! valid lock must keep its exact text when parsed.
+//! A lock in the meta parameter `sema` has the form `NAME` or `NAME:COUNT`, with a count of at
+//! least 1. The parser must reject any other text, and must keep the exact text of a valid lock.
 
 #![no_main]
 

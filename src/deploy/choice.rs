@@ -1,6 +1,6 @@
 //! Decides which deploy a host runs, and which deploys a command may store, roll back and remove.
 //!
-//! One rule decides: a host runs the newest deploy that is meant for it and was not rolled back.
+//! A host runs the newest deploy that targets it and has not been rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use crate::ident::{HostName, shown};
 use crate::matching::Globs;
 use crate::store::{Change, Entry};
 
-/// How many deploys are kept.
+/// How many of the newest deploys the store keeps.
 const KEPT: usize = 50;
-/// The size limit for all kept deploys together.
+/// The maximum total size of the deploys that the store keeps, in bytes.
 const KEPT_BYTES: u64 = 256 << 20;
 
 /// The deploys in the store, by number.
@@ -68,7 +68,7 @@ pub enum Refused {
     /// A newer version of quorate has stored a deploy.
     #[error("deploy {0} has a newer format; update quorate on this machine")]
     NewFormat(u64),
-    /// The same content was rolled back.
+    /// An earlier deploy with the same content was rolled back.
     #[error(
         "this directory was rolled back as deploy {id} by {}; correct it, or pass --again to \
          deploy it anyway",
@@ -172,8 +172,9 @@ impl Deploys {
             .map(|(id, _)| id)
     }
 
-    /// Decides which deploy a host runs next. `accepted` means that an operator has asked the host
-    /// to follow the store even if the running deploy is missing there.
+    /// Decides which deploy a host runs next. If the running deploy is missing from the store, the
+    /// host normally keeps it. `accepted` means that an operator has allowed the host to give up
+    /// that deploy.
     pub fn next_for(
         &self,
         host: &HostName,
@@ -193,15 +194,15 @@ impl Deploys {
         })
     }
 
-    /// The number of the next deploy: one more than the highest number that the store or a host
-    /// knows.
+    /// The number of the next deploy: one more than the highest number in the store or in
+    /// `running`, the deploys that hosts run.
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
         let known = self.known.keys().chain(&self.unknown).copied().chain(running);
         known.max().unwrap_or_default().saturating_add(1)
     }
 
-    /// Decides how to store a directory with this digest. `on` lists the target hosts. `after` is
-    /// the number that the newest deploy must have, or 0 if no deploy may be active.
+    /// Decides how to store a directory with this digest. `on` lists the target hosts. If `after`
+    /// is set, the newest active deploy must have this number; 0 requires that no deploy is active.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -331,7 +332,7 @@ mod tests {
         }
         assert_eq!(empty.next_for(&h1, Some(&before), true), Next::Nothing);
         assert_eq!(older.next_for(&h1, Some(&before), true), Next::Run(running(2, "b")));
-        // The next deploy gets a number that no host knows.
+        // A host still runs deploy 3, which the store has lost, so the next number is 4.
         assert_eq!(older.next_id([3]), 4);
         let all = [("a", &[][..], false), ("b", &[], false), ("x", &[], false), ("d", &[], false)];
         assert_eq!(deploys(&all).next_for(&h1, Some(&before), false), Next::Run(running(4, "d")));

@@ -1,5 +1,5 @@
-//! The files of a deployed directory, and their form in the store: one line of JSON that lists
-//! them, and then the bytes of all files in this order.
+//! The files of a deployed directory, and their encoding in the store. The encoding is one line of
+//! JSON that lists the files, followed by their contents in the same order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -269,7 +269,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The number of files and their size, for people.
+/// Displays the number of files and their total size.
 impl fmt::Display for Directory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = self.size();
@@ -352,7 +352,7 @@ pub(super) mod tests {
             let at = at % data.len();
             prop_assume!(data[at] != to);
             data[at] = to;
-            // If the changed data still decode, their digest must differ.
+            // If the modified data can still be decoded, its digest must differ from the original.
             if let Ok(other) = Directory::decode(data) {
                 prop_assert_ne!(other.sha256(), whole.sha256());
             }

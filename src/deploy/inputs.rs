@@ -1,10 +1,11 @@
-//! Input files of a deploy on a host. The path of a file depends on its content. An unchanged file
-//! keeps its path, so the resources that use it do not run again.
+//! The input files of a deploy: files that its graph files refer to. On a host, the path of each
+//! input contains a hash of its content. An unchanged input keeps its path, so the resources that
+//! use it do not run again.
 
 use super::directory::{Directory, File, digest};
 
 /// The number of hex digits in `Input::address`. The hash only has to rule out accidental
-/// collisions, because a deployer is root on the host anyway.
+/// collisions, because anyone who can deploy can already run commands as root on the host.
 const ADDRESS_DIGITS: usize = 32;
 
 /// A file or directory that a graph file of the deploy names.

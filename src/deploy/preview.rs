@@ -22,7 +22,8 @@ use crate::spec::Value;
 /// The simulated time between the old and the new graph. It is long enough for every delay of a
 /// collect rule to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
-/// The preview simulates at most this many delays of collect rules.
+/// How many times the preview advances its clock at most, to let the `wait` of a collect rule
+/// expire.
 const WAITS_MAX: usize = 100;
 
 /// The input of a preview: the hosts that run deploys, the exports and the site settings.
@@ -67,7 +68,7 @@ pub enum Difference {
     Removed,
 }
 
-/// The changes on one host, or the errors for which the host would reject its program.
+/// The changes on one host, or the errors that would make the host reject its graph file.
 pub type HostChanges = Result<Vec<ResourceChange>, Vec<Diagnostic>>;
 
 /// The changes on each host.
@@ -94,7 +95,8 @@ fn this_host(site: &Site, host: &HostName) -> ThisHost {
     ThisHost { labels: site.labels(host), ..ThisHost::new(host.clone()) }
 }
 
-/// Returns the exports that exist if every host runs the program that `program` selects.
+/// Returns all exports before or after the change. `program` selects the old or the new program of
+/// each host.
 fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<Arc<Export>> {
     let others = scene.exports.iter().filter(|one| !scene.hosts.contains_key(&one.address.from));
     let mut all: BTreeMap<_, _> =
@@ -107,7 +109,8 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Use the highest revision, so that the export counts as authenticated.
+            // Use the highest store revision, so that the export counts as written after etcd
+            // authentication was enabled.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));
@@ -123,7 +126,7 @@ fn host_changes(
     [before, after]: [&[Arc<Export>]; 2],
 ) -> HostChanges {
     let mut planner = Planner::default();
-    // A program with mistakes does not run, so the host has no graph then.
+    // If the old program has mistakes, it never ran, so compare with an empty graph.
     let old = settled(&mut planner, scene, host, &programs.before, before, Duration::ZERO);
     let old = old.unwrap_or_default();
     let new = settled(&mut planner, scene, host, &programs.after, after, LATER)?;

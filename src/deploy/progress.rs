@@ -11,7 +11,7 @@ use crate::ident::{HostName, counted, shown, shown_up_to};
 pub struct KnownHost {
     /// Whether the host's agent runs.
     pub online: bool,
-    /// The host's last convergence record.
+    /// The host's last report in the store, which says whether it has converged.
     pub record: Option<ConvergenceRecord>,
 }
 
@@ -129,8 +129,8 @@ impl HostState {
         }
     }
 
-    /// The state as text. For a converged host, the text names its deploy only if that differs from
-    /// `newest`.
+    /// Describes the state for users. The text for a converged host includes the deploy number only
+    /// if that number is not `newest`.
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
             HostState::Converged(None) if newest.is_some() => {
@@ -211,7 +211,8 @@ pub fn states_since(
     states
 }
 
-/// Groups hosts with the same text, in the order of their first host.
+/// Merges rows of (host, text) that have the same text into one row that lists all their hosts. The
+/// rows keep the order in which each text first appears.
 pub fn grouped(rows: impl IntoIterator<Item = (String, String)>) -> Vec<(String, String)> {
     let mut groups: Vec<(String, String)> = Vec::new();
     let mut places: BTreeMap<String, usize> = BTreeMap::new();

@@ -10,15 +10,15 @@ use crate::store::PREFIX;
 /// The format version of a record.
 const VERSION: u32 = 1;
 
-/// The default of `--return-after`. It is longer than an election or a voter's restart, so neither
-/// makes hosts revert a deploy.
+/// The default of `--return-after`. It is longer than a leader election or the restart of a voter,
+/// so that these short outages do not make hosts return to their previous deploy.
 const RETURN_AFTER_SECONDS: u32 = 120;
 
 /// A deploy's data are stored in pieces of this size, since an etcd transaction holds at most 1.5
 /// MiB.
 pub const PIECE_BYTES: usize = 500 << 10;
 
-/// `deploy/ID`: a deploy without its data.
+/// The record at the key `deploy/ID`. It describes a deploy, whose files are stored separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployRecord {
     /// The format version of the record.
@@ -102,7 +102,7 @@ impl DeployRecord {
 
     /// Encodes the record.
     pub fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("it has text keys and writing to memory cannot fail")
+        serde_json::to_vec(self).expect("a record has only text keys, so encoding cannot fail")
     }
 
     /// Decodes a record. Returns `None` if the record is invalid or has another format version.

@@ -93,7 +93,7 @@ pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -
     let allowed = (length / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        // Charge every candidate's length to the budget, even if the candidate is skipped below.
+        // Count every candidate towards the work limit, even if it is skipped below.
         match work.checked_sub(candidate.len()) {
             Some(rest) => work = rest,
             None => break,

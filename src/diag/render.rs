@@ -7,7 +7,7 @@ use unicode_width::UnicodeWidthChar;
 
 use super::{Diagnostic, Severity, Span, secret};
 
-/// The maximum width of a source line. Of a longer line, only the part near the error is shown.
+/// The maximum width of a source line. A longer line is shortened to the part near the error.
 const SHOWN_COLUMNS: usize = 100;
 
 /// How many columns before the error are shown when a line is shortened.
@@ -112,7 +112,8 @@ impl Snippet<'_> {
         out.push_str(&format!("\n{pad} {bar} {}{marks}\n", " ".repeat(lead)));
     }
 
-    /// Returns the visible part of the line, the width before the mark, and the width of the mark.
+    /// Returns the visible part of the line, the width of the text before the underline, and the
+    /// width of the underline.
     fn window(self, span: Span) -> (String, usize, usize) {
         let text = self.text;
         let start = char_boundary(text, span.start);
@@ -124,7 +125,7 @@ impl Snippet<'_> {
         if self.secret
             && let Some(hidden) = secret::secret_start(text, (line_start, line_end))
         {
-            // If the marked text is hidden, put the mark under the ellipsis.
+            // If the error is in the hidden secret, underline the `…` that replaces the secret.
             let (from, to) = (start.min(hidden), end.min(hidden));
             let lead = columns(&displayed(&text[line_start..from])) + usize::from(start >= hidden);
             let shown = displayed(&text[line_start..hidden]) + " …";

@@ -69,7 +69,7 @@ const ABOVE_BYTES: usize = 64 * 1024;
 pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<usize> {
     let shown = text.get(line..end)?;
     if line > 0 && text.as_bytes()[line - 1] != b'\n' {
-        // This is the middle of a long line, so its field is unknown.
+        // The excerpt starts in the middle of a long line. Its field is unknown, so hide all of it.
         return Some(line);
     }
     let content = line + shown.len() - shown.trim_start().len();
@@ -83,7 +83,8 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
 }
 
 /// Whether the line is nested in a field that may be secret. Parent fields are found by their
-/// smaller indentation. A line without a `key:` counts as secret unless its parent is harmless.
+/// smaller indentation. A line without a `key:` is treated as public only if its parent field is
+/// harmless.
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -135,8 +136,8 @@ impl Indent {
         }
     }
 
-    /// Parent fields of this line start before the returned column. The key of a list may start in
-    /// the same column as the list's dashes.
+    /// A line above is a parent of this line if it starts left of the returned column. For a list
+    /// item, this includes the column of the dash, because YAML allows the list's key there.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

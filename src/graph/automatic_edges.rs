@@ -37,7 +37,7 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
         }
         made.push(*ends);
     }
-    // Sorted by resource ID, so that the map is built in one pass.
+    // Sort the edges by resource ID, so that the map below can be built in one pass.
     made.sort_unstable();
     let edge = Edge { notify: false, origin: EdgeOrigin::Automatic, name: None };
     let ends = |(from, to): (usize, usize)| (managed[from].id.clone(), managed[to].id.clone());
@@ -55,9 +55,9 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether the other resource may wait for this directory. A directory from another host delays
-    /// only resources from the same host. Otherwise, one host's failing directory could block local
-    /// resources and the exports of all other hosts.
+    /// Whether an automatic edge may make `other` wait for this directory. A collected directory
+    /// delays only resources that were collected from the same host. Otherwise, a failing directory
+    /// of one host could block local resources and the exports of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,

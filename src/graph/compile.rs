@@ -41,7 +41,7 @@ pub fn compile_with(
     let stated = stated_edges(program);
     let mut mistakes = cycle::declared_cycles(&stated);
     let here = |spec: &&ResourceSpec| !spec.export.as_ref().is_some_and(|export| export.hidden);
-    // Build the map in one pass, so that it wastes no memory.
+    // Collect the map in one pass, which uses less memory than inserting the vertices one by one.
     let built = program.resources.iter().filter(here).filter_map(|spec| {
         let vertex = local_vertex(kinds, spec).map_err(|found| mistakes.extend(found)).ok()?;
         Some((spec.id.clone(), Arc::new(vertex)))
@@ -142,8 +142,8 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 }
 
 /// The declared edges whose ends are both in the graph. A resource that is not collected yet has no
-/// edges yet. Two edges with the same ends are merged: the result notifies if one of them does, and
-/// keeps the first name.
+/// edges yet. Edges with the same ends are merged into one edge. It has the first name among them,
+/// and it has `notify` if any of them has.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

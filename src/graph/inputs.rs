@@ -69,8 +69,8 @@ impl ResourceSpec {
     }
 }
 
-/// A placeholder directory that makes relative paths absolute during validation. It contains no
-/// resource, so these paths cannot collide with the path of a resource.
+/// A placeholder directory that makes relative paths absolute during validation. No resource
+/// manages a path in this directory, so the placeholder paths cause no false conflicts.
 pub(super) const SOMEWHERE: &str = "/.../";
 
 /// Returns the fields with each relative path placed below [`SOMEWHERE`], so that the resource can

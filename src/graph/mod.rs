@@ -33,7 +33,7 @@ pub struct Graph {
     pub name: String,
     /// All resources that apply on this host.
     pub vertices: BTreeMap<ResourceId, Arc<Vertex>>,
-    /// All edges by (first, second); the first runs before the second.
+    /// All edges, keyed by a pair of resources. The first resource runs before the second.
     pub edges: BTreeMap<(ResourceId, ResourceId), Edge>,
 }
 

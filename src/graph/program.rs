@@ -91,8 +91,8 @@ impl ResourceSpec {
     }
 
     /// Builds the resource and caches the result. Returns all mistakes in the fields, or an empty
-    /// list if the kind is unknown. A resource with `hosts` is not cached. Otherwise, a file for a
-    /// whole site would keep the resources of all hosts in memory.
+    /// list if the kind is unknown. A resource with `hosts` is not cached. If it were, an agent
+    /// whose graph file describes many hosts would keep the resources of all these hosts in memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         // Validate with placeholders for relative paths. `locate` sets the real paths later.

@@ -3,8 +3,8 @@
 //! This module does not report cycles; [`super::declared_cycles`] does.
 
 /// For each of `n` vertices, the length of the longest path to it from a vertex without
-/// predecessors. The edges lead from the first to the second vertex. A vertex in a cycle keeps the
-/// rank that it had when the search reached the cycle.
+/// predecessors. Each edge is a pair `(from, to)`. For a vertex in a cycle, only the paths that
+/// lead into the cycle count.
 pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<usize> {
     let (mut first, mut waits_for) = (vec![0; n + 1], vec![0_usize; n]);
     for (from, to) in edges.clone() {

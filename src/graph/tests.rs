@@ -348,7 +348,8 @@ proptest! {
     }
 }
 
-/// Runs a resource of each of three kinds. Returns whether each remembered an earlier run.
+/// Runs the `msg`, `password` and `exec` resources of the graph. Returns for each whether it still
+/// had state from an earlier run.
 async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let resource = |kind: &str| graph.vertices[&ResourceId::new(kind, "x")].resource.clone();
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });

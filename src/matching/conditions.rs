@@ -96,12 +96,14 @@ impl Filter {
         self.ask(&Asked { subject, me })
     }
 
-    /// Whether the condition could be true for this export while its fields are still unknown.
+    /// Whether the condition could be true for this export. Used before the export's fields are
+    /// known.
     pub fn may_hold(&self, subject: &Subject<'_>, me: &ThisHost) -> bool {
         self.bounds(&Asked { subject, me }).0
     }
 
-    /// Whether the condition could be true, and whether it could be false, depending on the fields.
+    /// Returns two flags for an export with unknown fields: whether the condition could be true,
+    /// and whether it could be false.
     fn bounds(&self, asked: &Asked<'_>) -> (bool, bool) {
         match self {
             Filter::All(list) => list.iter().fold((true, false), |(holds, fails), one| {
@@ -142,7 +144,8 @@ impl Filter {
             }
             Filter::Not(one) => match one.ask(asked) {
                 None => Some(Miss::no("not", "the condition in `not` is true".to_owned())),
-                // The negation of a condition that could not be evaluated is unknown, too.
+                // If the inner condition could not be evaluated, its negation cannot be evaluated
+                // either.
                 Some(miss) if miss.skipped => Some(miss),
                 Some(_) => None,
             },

@@ -72,8 +72,8 @@ fn is_plain(glob: &str) -> bool {
     !glob.is_empty() && !glob.contains(['*', '?', '[', ']', '{', '}', '\\'])
 }
 
-/// Compiles a glob. Avoids globset's own compiler, which assumes that compilation cannot fail.
-/// Compilation does fail if braces are nested more deeply than a regular expression allows.
+/// Compiles a glob. Does not use globset's own compiler, which panics if compilation fails. That
+/// happens if braces are nested more deeply than the regex library allows.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
         return Err("an empty glob matches nothing".to_owned());
@@ -141,7 +141,8 @@ impl Test {
         }
     }
 
-    /// A missing label matches nothing, not even a negated condition.
+    /// Whether the label's value passes the test. A missing label matches no pattern, not even a
+    /// negated one.
     pub(super) fn holds(&self, value: Option<&str>) -> bool {
         match self {
             Test::Exists(wanted) => value.is_some() == *wanted,

@@ -16,7 +16,7 @@ pub enum Scope {
     Export,
     /// This host.
     Host,
-    /// All gathered exports and this host.
+    /// All exports that a rule with `gather` combines, and this host.
     Gather,
 }
 
@@ -41,7 +41,7 @@ pub enum TemplateError {
     /// A variable in the template is undefined.
     #[error("{0} is undefined")]
     Undefined(String),
-    /// Anything else.
+    /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
 }
@@ -102,8 +102,8 @@ impl Template {
     }
 }
 
-/// The fixed start of a path template, up to its last slash. `None` if that is only the root
-/// directory.
+/// The directory at the start of a path template, before the first expression. `None` if that
+/// directory is `/`.
 pub fn literal_prefix(source: &str) -> Option<&str> {
     let end = source.find("{{").or_else(|| source.find("{%")).unwrap_or(source.len());
     let slash = source.get(..end)?.rfind('/')?;

@@ -1,5 +1,5 @@
-//! Places the resources of a picture: in columns by rank, and within each column in an order that
-//! keeps edges short and apart.
+//! Computes where a picture shows each resource. The rank of a resource determines its column. Each
+//! column is sorted so that edges are short and rarely cross.
 
 use std::ops::Range;
 
@@ -8,8 +8,8 @@ use std::ops::Range;
 /// bends, so such a graph is drawn with straight edges.
 const BENDS_MAX: usize = 20_000;
 
-/// The number of sweeps that sort the columns by their neighbours, forwards and backwards. More
-/// sweeps hardly improve the picture.
+/// The number of sweeps over all columns, forwards and backwards. Each sweep sorts the boxes of a
+/// column by the positions of their neighbours. More sweeps hardly improve the picture.
 const SWEEPS: usize = 6;
 
 /// The vertical positions of resources and edges, in points.
@@ -126,7 +126,8 @@ fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
             free = y + half;
             pushed += y - wanted;
         }
-        // The loop only pushed spots down. Move the column up by the average push to balance this.
+        // To avoid overlaps, the loop above only moved spots down. Move the whole column up by the
+        // average distance to compensate.
         let shift = pushed / (wanted.len().max(1) as f64);
         columns[column].iter().for_each(|at| spots[*at].y -= shift);
     }

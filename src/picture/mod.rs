@@ -1,4 +1,4 @@
-//! Renders a graph in several formats, with its resources, their results and their order. The same
+//! Renders a graph in several formats, with its resources, their states and their edges. The same
 //! graph always gives the same text.
 
 use std::collections::BTreeMap;

@@ -25,7 +25,7 @@ pub struct Meta {
     pub limit: Option<Limit>,
     /// Locks that the resource holds during a run, sorted and without duplicates.
     pub sema: Vec<Semaphore>,
-    /// Whether the resource is restarted after a failure when a new graph is loaded.
+    /// Whether loading a new graph restarts the resource if it has failed.
     pub rewatch: bool,
     /// The time limit for one run.
     pub timeout: Option<Duration>,
@@ -95,8 +95,8 @@ pub enum Retry {
     Forever,
 }
 
-/// A limit on how often events cause runs. It works as a token bucket with `burst` tokens, which
-/// gets a new token at each interval of `every`.
+/// A limit on how often events cause runs. It works as a token bucket that holds `burst` tokens.
+/// `every` is the time until the bucket gets another token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The average time between two events. Never zero.

@@ -221,7 +221,7 @@ pub enum Consent {
     Power,
     /// Resources that may remove files of this host.
     Remove,
-    /// Files that run with the rights of another user or group.
+    /// Files with the setuid or setgid bit, which run with the rights of another user or group.
     Setid,
     /// Resources that read files of this host.
     LocalSource,
@@ -254,7 +254,8 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// No host wins. The applied resource stays as long as some host exports the same values.
+    /// No host wins. A resource that is already applied stays as long as some host still exports
+    /// its values.
     Hold,
     /// The host that published last.
     Newest,
@@ -298,7 +299,8 @@ pub struct Expect {
     pub max: Option<usize>,
     /// The largest share of the exports that may disappear at once, in percent.
     pub max_drop: Option<u8>,
-    /// How many seconds the rule keeps its last set of exports after `max_drop` was exceeded.
+    /// How many seconds the rule keeps its previous exports after more than `max_drop` percent of
+    /// them have disappeared.
     pub hold: Option<u64>,
 }
 

@@ -42,8 +42,8 @@ impl Findings {
         }
     }
 
-    /// The number of errors so far. Compare two results to find out whether an error occurred in
-    /// between.
+    /// The number of errors so far. Callers compare it before and after a step to find out whether
+    /// the step reported an error.
     pub(super) fn mark(&self) -> usize {
         self.errors
     }

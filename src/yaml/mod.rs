@@ -30,14 +30,14 @@ use self::tree::parser::Document;
 /// The largest text that is accepted, in bytes. This is enough for a hundred thousand small files.
 pub const TEXT_BYTES_MAX: usize = 32 << 20;
 
-/// Reads a file. One call finds all mistakes, in the order of the file: syntax, names and types of
-/// keys, invalid field values, duplicate names, edges to missing resources, and cycles. The program
-/// is returned only if no message is an error.
+/// Reads a file. One call finds all mistakes, and lists them in the order of the file. It checks
+/// the syntax, keys, field values, duplicate names, edges to missing resources, and cycles. The
+/// program is returned only if there are no errors; warnings are allowed.
 pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     parse_with(kind::all(), text)
 }
 
-/// [`parse`] with these kinds.
+/// Like [`parse`], but supports only the resource kinds in `kinds`.
 pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     let (program, found, _) = read_with(kinds, text, |_| ());
     (program, found)
@@ -75,8 +75,8 @@ fn read_with<T>(
     (program.filter(|_| errors == 0), found, looked)
 }
 
-/// Reads a file that contains only collect rules. The rules are returned only if no message is an
-/// error.
+/// Reads a file that contains only collect rules. The rules are returned only if there are no
+/// errors; warnings are allowed.
 pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     let mut sink = Findings::default();
     let rules = tree::parser::document(text, &mut sink)

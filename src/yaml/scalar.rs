@@ -115,7 +115,8 @@ pub(super) fn integer_or(
     }
 }
 
-/// Parses a whole number in the notation of YAML 1.1. The error may suggest another notation.
+/// Parses a whole number in the notation of YAML 1.1. The error may contain a hint on how to write
+/// the number.
 pub(super) fn whole(text: &str) -> Result<i64, Option<&'static str>> {
     let (negative, digits) = match text.as_bytes() {
         [b'-', ..] => (true, &text[1..]),
@@ -215,7 +216,7 @@ fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
 /// A text inside a list or map. Null is an error here, because there is no default.
 fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
-        return refuse(name, "a text", node, Some("an empty text is written ''"), sink);
+        return refuse(name, "a text", node, Some("for an empty text, write ''"), sink);
     }
     text(name, node, sink).map(Value::Str)
 }

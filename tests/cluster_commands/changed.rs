@@ -22,7 +22,8 @@ fn cluster_size_changes_without_losing_writes() {
         println!("size {n}: {:?}\n{}", started.elapsed(), said.out);
         let voters = if n == "1" { "voter" } else { "voters" };
         assert!(said.out.ends_with(&format!("done: {n} {voters}\n")), "{}", said.all());
-        // Each agent updates its view once a second.
+        // Wait for the new size, because each agent updates its view of the cluster only once a
+        // second.
         hosts[0].until("the size", |report| {
             [up(report).to_string(), report["cluster"]["voters"].to_string()] == [n, n]
         });

@@ -91,7 +91,8 @@ fn refused(what: &str, answer: Result<impl std::fmt::Debug, StoreError>) {
     }
 }
 
-/// Tries everything that a host could write with its own certificate.
+/// Uses the certificate of h1 to write keys of other hosts and of the cluster. The store must
+/// reject these writes, and accept writes to h1's own keys.
 async fn impersonate(store: &EtcdStore) {
     let write = |ops: Vec<Op>| store.txn(Txn { when: Vec::new(), then: ops });
     for key in [
@@ -182,7 +183,7 @@ fn host_cannot_write_records_of_another_with_auth() {
         n => Err(format!("{n} of 3: {}", hosts[1].ask(&["exports", "list"]).all())),
     });
 
-    // The keys for sealed fields are also published again.
+    // Each host also republishes its public key for sealed fields.
     wait("all keys count again", || {
         let listed = hosts[1].ask(&["host", "list"]).all();
         if listed.matches(" key ").count() == 3 { Ok(()) } else { Err(listed) }
@@ -224,7 +225,7 @@ fn alone(rest: &str) -> Host {
     host.graph(&format!("graph: g\n{rest}"));
     host.start(&[]);
     wait("the agent answers", || match host.ask(&["status", "--json"]) {
-        // The status may be degraded.
+        // Ignore the exit code, which is not 0 if the agent is degraded.
         said if said.out.starts_with('{') => Ok(()),
         said => Err(said.all()),
     });
@@ -397,8 +398,8 @@ fn many() -> String {
 "
 }
 
-/// The expected explanation of the export with this number: its state, and the beginning and end of
-/// its result.
+/// What `collect explain` must report for export `n`: its state, and the start and the end of the
+/// result text.
 fn expected(n: usize) -> (&'static str, String, &'static str) {
     let id = format!("file[e{n:03}]");
     match (ROLES[n % 4], n.is_multiple_of(5)) {
@@ -418,7 +419,8 @@ fn collect_explain_matches_agent_for_200_exports() {
         let explained = host.ask(&["collect", "explain", "--json"]).json();
         let status = host.ask(&["status", "--json"]).json();
         let all = explained["exports"].as_array().cloned().unwrap_or_default();
-        // `collect explain` reads the store, which may be ahead of the agent.
+        // `collect explain` reads the store directly, so wait until the agent has collected the
+        // same exports.
         let claimed = all.iter().filter(|one| one["state"] == "claimed").count();
         let settled = status["converged"] == true && status["collected"] == claimed;
         if all.len() == 200 && settled {
@@ -507,7 +509,7 @@ fn graph_file_behind_symlink_is_watched() {
     };
     host.graph("");
     std::fs::remove_file(host.path("site.yaml")).expect("a file");
-    // Kubernetes mounts a ConfigMap in this way.
+    // Build the symbolic links that Kubernetes uses when it mounts a ConfigMap.
     edition(&host, "first", "one");
     std::os::unix::fs::symlink("first", host.path("..data")).expect("a link");
     std::os::unix::fs::symlink("..data/site.yaml", host.path("site.yaml")).expect("a link");

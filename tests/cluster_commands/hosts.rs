@@ -35,7 +35,7 @@ impl Said {
         }
     }
 
-    /// The whole output, for a failed assertion.
+    /// The whole output, for the message of a failed assertion.
     pub(crate) fn all(&self) -> String {
         format!("exit {}\n{}{}", self.code, self.out, self.err)
     }

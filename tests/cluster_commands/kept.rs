@@ -51,7 +51,7 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
     assert_eq!(said.code, 0, "{}", said.all());
     assert!(said.out.starts_with("recovered from h1, one of 3 voters, at term "), "{}", said.out);
     assert!(said.out.contains("may be missing"), "{}", said.out);
-    // The command waited until the cluster accepts writes.
+    // The command returns only after the cluster accepts writes, so the quorum must exist now.
     let report = hosts[0].cluster(&["status", "--json"]).json();
     let cluster = &report["cluster"];
     assert_eq!((&cluster["quorum"], &cluster["voters"]), (&true.into(), &1.into()), "{report}");
@@ -71,8 +71,8 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
-    // Add a dummy write. etcd persists a commit only with the next write, so the last write may get
-    // lost.
+    // Add a dummy write. etcd records on disk that a write is committed only when the next write
+    // arrives, so the recovery may lose the last write.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);

@@ -70,7 +70,8 @@ fn cluster_with_own_authority_recovers() {
     assert!(asks.out.starts_with("etcd authentication enabled"), "{}", asks.all());
 }
 
-/// The cluster uses external certificates. A stopped host does not know their paths.
+/// The cluster uses certificate files from an external CA. While the agent is stopped, `recover`
+/// does not know the paths of these files.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
@@ -156,7 +157,7 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // h4 replaces h3, which had the CA's key.
+    // h4 replaces h3 as a voter. As a voter, h3 had received the CA's key.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

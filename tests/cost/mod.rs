@@ -1,5 +1,5 @@
-//! The cost of many resources in handles, wake-ups, memory and system calls. Nothing is timed, so
-//! each limit holds on any machine.
+//! Measures the file descriptors, wake-ups, memory and system calls that an agent needs for many
+//! resources. The tests measure no times, so their limits apply on any machine.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -94,8 +94,8 @@ fn idle_resource_uses_at_most_12_kib() {
     assert!(each <= 12.0, "{each:.1} KiB a resource: {few} KiB for 500, {many} KiB for 2500");
 }
 
-/// System calls that name a file, change its mode or wait for a disk. The number of other calls
-/// depends on timing.
+/// The system calls that the test counts: those that take a file name, change a file's mode, or
+/// sync to disk. Other calls are not counted, because their number depends on timing.
 const COUNTED: &str = "trace=%file,fchmod,fsync,fdatasync,syncfs";
 
 /// Whether to skip a test because strace is missing. In CI, tests are never skipped.

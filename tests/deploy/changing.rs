@@ -1,4 +1,5 @@
-//! Tests first, repeated, simultaneous and partial deploys, and rollbacks.
+//! Tests the first deploy, repeated and simultaneous deploys, deploys to only some hosts, and
+//! rollbacks.
 
 use std::time::{Duration, Instant};
 

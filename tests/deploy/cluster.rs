@@ -58,7 +58,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A voter and two clients, which is the fastest cluster with three agents.
+    /// One voter and two clients. No other cluster of three agents starts as fast.
     pub(crate) fn new() -> Cluster {
         let mut cluster = Cluster::of(&["h1", "h2", "h3"]);
         cluster.start(&["h1", "h2", "h3"]);
@@ -237,7 +237,7 @@ impl Cluster {
         one.unwrap_or_else(|| panic!("no {name} in {status:#}"))["since_ms"].clone()
     }
 
-    /// `quorate deploy WORDS` on `h1`, not started yet.
+    /// Builds the command `quorate deploy WORDS` for `h1`, without starting it.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(PROGRAM);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {

@@ -77,8 +77,8 @@ fn restarted_agent_withdraws_no_export() {
     assert_eq!(cluster.since("h3", "web"), since, "nothing happened there");
 }
 
-/// The old report of h2 already names the rollback's target deploy, but h2 could have applied
-/// deploy 2 since then.
+/// h2 is frozen, so its last report still names deploy 1, the target of the rollback. The command
+/// must not trust this report, because h2 could have applied deploy 2 since then.
 #[test]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();

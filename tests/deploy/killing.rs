@@ -60,7 +60,8 @@ fn killed_upload_is_not_noticed_and_is_removed_by_the_next() {
 const STEPS: [&str; 5] =
     ["deploy-fetched", "deploy-saved", "deploy-loaded", "deploy-swapped", "deploy-recorded"];
 
-/// Starts an agent that dies at a step, as soon as the file `armed` exists in its folder.
+/// Starts an agent that kills itself when it reaches `step`, but only if the file `armed` exists in
+/// its folder.
 fn start(cluster: &Cluster, step: &str) -> Agent {
     let (host, seed) = (cluster.host(step), cluster.hosts[0].client_url());
     let mut command = Command::new(WITH_FAULTS);
@@ -90,7 +91,7 @@ fn killed_agent_runs_old_or_new_deploy_as_a_whole() {
         fs::write(cluster.host(step).folder().join("armed"), "").unwrap();
     }
     write(&cluster, "new");
-    // The hosts die, so the command has nothing to wait for.
+    // Do not wait for the hosts: their agents die before they finish the deploy.
     cluster.deploy(&["--wait", "0"]).says("deploy 2  stored");
     for step in STEPS {
         let mut agent = cluster.agents.remove(step).unwrap();

@@ -46,7 +46,7 @@ fn fifty_of_300_deploys_stay_and_can_be_restored() {
     cluster.all_have("motd", "10019");
     cluster.ask(&["rollback", "9999"]).exits(0);
     cluster.all_have("motd", "9999");
-    // Pretend that each unused deploy has 20 MiB.
+    // Change the records so that each unused deploy seems to have a size of 20 MiB.
     cluster.with_store(|store| async move {
         let found = store.range(&deploy::prefix()).await.expect("etcd answers").entries;
         let large = |value: &[u8]| {

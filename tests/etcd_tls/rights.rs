@@ -12,7 +12,8 @@ use crate::support::in_process::{
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Number of attempts for conditions that take a second or two.
+/// How many times a test checks a condition before it gives up. The conditions usually become true
+/// within two seconds.
 const TRIES: usize = 400;
 
 async fn founder() -> (Site, ClusterHandle) {
@@ -55,7 +56,7 @@ async fn ca_key_goes_only_to_the_recorded_member() {
     let port = first.client + 2;
     let said = post(port, "/1/authority", r#"{"host":"h3"}"#, &state, true).await;
     assert!(said.contains("PRIVATE KEY"), "{said}");
-    // Another host takes the name.
+    // Another machine joins as a client under the name h3. It must not get the CA key.
     let (other, client) = joined((&first, &one), "h3", true).await;
     until(&client, "client", |status| status.role == Role::Client).await;
     let said = post(port, "/1/authority", r#"{"host":"h3"}"#, &other.path("state"), true).await;
@@ -80,7 +81,8 @@ async fn renewal_rejects_names_of_other_live_hosts() {
     assert!(said.contains("`h1` belongs to h1"), "{said}");
     let said = ask(&["h2", "127.0.0.1", "localhost"]).await;
     assert!(said.contains("BEGIN CERTIFICATE"), "agents of one machine share addresses: {said}");
-    // A token can allow a new host to share a name, which is needed behind NAT.
+    // A join token can allow the new host's certificate to contain a name of another host. Hosts
+    // behind NAT need this.
     let ask_with = async |shared: &[&str]| {
         let shared = shared.iter().map(|name| (*name).to_owned()).collect();
         let wanted = Request::SharedToken { seconds: 60, uses: 1, shared };
@@ -139,8 +141,8 @@ async fn label_decides_who_votes() {
     let (fourth, four) = joined((&first, &one), "h4", false).await;
     healthy(&[&one, &three, &four], 3).await;
     until(&two, "spare", |status| status.role == Role::Volunteer).await;
-    // A host that is not a member does not need the CA key. It gets the key when it is a member
-    // again.
+    // Only members need the CA key. A host that is no longer a member gets the key back when it
+    // becomes a member again.
     let key = fourth.path("state/tls/authority.key");
     until_true("h4 has the key", || key.exists()).await;
     let may_vote = async |host: &str, may: &str| {

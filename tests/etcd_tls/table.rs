@@ -21,9 +21,9 @@ enum Deed {
     Export,
     /// An export in the name of another host.
     ExportAsOther,
-    /// A value of `kv`.
+    /// A write to the key of a `kv` resource.
     Write,
-    /// Labels and decommissioning, which decide who votes.
+    /// A write to a host's labels or decommissioning, which affect whether the host can be a voter.
     DecideWhoVotes,
     ChangeMembers,
     /// A write to the record that links a host to its member. This record grants access to the CA
@@ -57,8 +57,8 @@ impl Deed {
     }
 }
 
-/// Whether the etcd of `server` allows the request. Member changes name a member that does not
-/// exist, so "member not found" counts as allowed.
+/// Whether the etcd of `server` allows the request. Requests to change members use a member ID that
+/// does not exist, so the answer "member not found" means that the request was allowed.
 async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
     let mut words = vec![format!("--endpoints={}", server.client_url())];
     let files = match who {
@@ -122,7 +122,8 @@ async fn certificates_let_hosts_in_and_auth_limits_them() {
     stop_all([one, two]).await;
 }
 
-/// Whether a host gets the CA key after it recorded itself as the member of `one`.
+/// Writes a false record which says that the etcd member of `one` belongs to the host `name`.
+/// Returns whether that host then gets the CA key.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

@@ -129,7 +129,7 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     let good = token(&handle, HOUR, 1).await;
     let brief = token(&handle, Duration::ZERO, 1).await;
 
-    // The rejected requests come first: none of them may use up the good token.
+    // Send the invalid join requests first, to check that they do not use up the valid token.
     let config = Site::new("h2").config(&[&url]);
     let want = "this host has no certificate for the cluster; run `quorate cluster token` on a \
         host of the cluster and pass the token with --token, or pass --cert-file, --key-file and \

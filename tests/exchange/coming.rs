@@ -1,5 +1,5 @@
-//! Order of collected resources on real agents, rules that wait, exports that wait for their
-//! resource, and the removal of resources that no host exports any more.
+//! Tests with real agents: the order of collected resources, rules with `wait`, exports with
+//! `when: ready`, and the removal of resources whose exports were withdrawn.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// The lifetime of exports after the last refresh by their host, as with real agents.
+/// How long exports remain after their host last renewed its lease. Real agents use the same value.
 const TTL: Duration = Duration::from_secs(60);
 
 /// A graph that exports these files.
@@ -26,8 +26,8 @@ pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: her
     content: \"{% for e in exports %}{{ e.name }}\\n{% endfor %}\"\n- rule: files\n  kind: \
     file\n  into: DIR/here/\n";
 
-/// One etcd, an agent `lb1` that collects, and `seen`, a store client that receives the same events
-/// as `lb1` and counts them.
+/// One etcd and a collecting agent, `lb1`. The store client `seen` receives the same events as
+/// `lb1`, and counts them.
 pub(super) struct Site {
     pub(super) etcd: Etcd,
     pub(super) folder: tempfile::TempDir,
@@ -101,8 +101,8 @@ impl Site {
         Presence::decode(&self.presence().value).expect("ours").instance
     }
 
-    /// Resets the counts, after all three hosts are present. `lb1` can collect exports before its
-    /// own presence is in the store.
+    /// Waits until all three hosts have a presence record in the store, then resets the counts. The
+    /// wait is needed because `lb1` can collect exports before it has written its own record.
     fn forget(&self) {
         let there = || self.watching.exports.borrow().hosts.len();
         wait_for("all are there", &[], || there() == 3);
@@ -147,7 +147,8 @@ fn exports_of_killed_host_go_with_its_lease() {
     let killed = Instant::now();
     if std::env::var("QUORATE_LEASES").is_ok_and(|how| how == "whole") {
         site.lists(&[]);
-        // The last refresh was at most a third of the lifetime before the kill.
+        // The agent renews its lease after each third of the TTL, so at least two thirds remained
+        // when it was killed.
         let took = killed.elapsed();
         assert!((TTL * 2 / 3..TTL + Duration::from_secs(5)).contains(&took), "{took:?}");
     } else {
@@ -168,8 +169,8 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
     site.forget();
     let _web1 = site.web1(&["a", "b"], &[]);
     wait_for("it runs", &[], || site.status("web1", "exports") == 2);
-    // All hosts receive writes in the same order, so anything that `web1` writes arrives before
-    // this export.
+    // Publish another export as a marker. All hosts receive writes in the same order, so any write
+    // of `web1` arrives before the marker.
     let third = Agent::start(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
     site.lists(&["a", "b", "c"]);
     drop(third);
@@ -216,8 +217,8 @@ fn second_agent_with_same_host_name_publishes_nothing() {
     let first = site.web1(&["a"], &[]);
     site.lists(&["a"]);
     let before = site.keys();
-    // A second agent with this name is rejected at its start. This session skips that check, and
-    // must be rejected too.
+    // A real second agent with this name would be rejected at its start. This publisher bypasses
+    // that check, and must still be rejected.
     let second = site.runtime.block_on(async {
         let folder = site.folder.path().join("second");
         let second =

@@ -80,8 +80,8 @@ fn holds(bytes: &[u8]) -> bool {
     bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes())
 }
 
-/// Checks that the secret is in no store entry, file or output, except in the files that should
-/// contain it.
+/// Checks that the secret does not leak into the store, command output or files. Only the files
+/// that should contain the secret may contain it.
 fn assert_hidden(folder: &Path, etcd: &Etcd) {
     for entry in stored(etcd) {
         assert!(!holds(&entry.value), "in the store: {}", entry.key);

@@ -19,7 +19,7 @@ fn log_of(host: &Host) -> PathBuf {
     logs.remove(0)
 }
 
-/// Inverts one byte in every `step` bytes, after the first `from`.
+/// Inverts every `step`th byte of a file, from the offset `from` to the offset `end`.
 fn flip(file: &Path, from: u64, step: u64, end: u64) {
     let opened = OpenOptions::new().read(true).write(true).open(file).expect("a test's own file");
     let end = end.min(opened.metadata().expect("a test's own file").len());
@@ -65,7 +65,8 @@ fn member_rejoins_after_its_data_was_deleted() {
     });
 }
 
-/// The member must rejoin: without its data, it would vote as if it had never seen a write.
+/// The member must rejoin as a new member. If it kept its vote without its data, it would vote as
+/// if it had never seen a write.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();
@@ -99,7 +100,8 @@ fn member_rejoins_after_its_database_was_overwritten() {
     });
 }
 
-/// Two members with one id would both vote.
+/// The host must rejoin as a new member. Otherwise, two etcd processes would vote with the same
+/// member ID.
 #[test]
 fn member_rejoins_if_it_has_data_of_another() {
     comes_back_after("exchanged", |hosts| {
@@ -156,7 +158,7 @@ fn host_rejoins_after_its_state_directory_was_deleted() {
     writer.end();
 }
 
-/// No other host has the data, so the damaged data is not archived.
+/// No other host has a copy of the data, so the agent must leave the damaged data in place.
 #[test]
 fn only_member_keeps_its_damaged_data() {
     let host = Host::new("h1");
@@ -176,8 +178,9 @@ fn only_member_keeps_its_damaged_data() {
     assert!(host.archived().is_empty());
 }
 
-/// etcd was killed after it had created its log and before the log named a voter. Such a log can
-/// never elect a leader, and no other host can have joined.
+/// etcd was killed after it had created its log, but before it had recorded the first voter there.
+/// With such a log, etcd can never elect a leader. Starting over is safe, because no other host can
+/// have joined yet.
 #[test]
 fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");

@@ -1,5 +1,5 @@
-//! Commands that people typed in their first attempts at a cluster. Each works or explains what to
-//! type instead.
+//! Commands that a new user may type in a first attempt to create a cluster. Each command must
+//! either work or explain what to type instead.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,7 +58,8 @@ fn graph_without_directory_names_it_and_heals() {
     assert!(!agent.log().contains("failed"), "{}", agent.log());
 }
 
-/// One rule collects all exports. Then files from other places are collected.
+/// Runs two `superposition` examples. In each, a collect rule puts exports with different paths
+/// into the same directory.
 #[test]
 fn collected_resources_share_one_directory() {
     let host = Host::new("h1");
@@ -86,8 +87,8 @@ fn collected_resources_share_one_directory() {
     assert_eq!(made, ["dir", "x", "z"]);
 }
 
-/// etcd cannot listen on names, so the agent resolves them. Other hosts receive the unresolved
-/// names.
+/// etcd can listen only on IP addresses, so the agent resolves host names for it. The agent still
+/// advertises the names to other hosts.
 #[test]
 fn host_names_in_urls_are_advertised_as_typed() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

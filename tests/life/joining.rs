@@ -115,7 +115,7 @@ fn joining_host_that_answers_slowly_blocks_no_other() {
     first.until(LONG, |s| s["cluster"]["members"].as_array().map_or(0, Vec::len) == 2);
     let began = Instant::now();
     let _good = [next.start(&[&seed]), last.start(&[&seed])];
-    // The joining host may be one of the voters, because it answers.
+    // The slow host may become one of the three voters, because it does answer.
     first.until(80, |s| {
         let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
         members.iter().filter(|m| m["role"] == "voter").count() >= 3
@@ -165,7 +165,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // If the member list has changed since etcd started, the agent restarts etcd.
+    // Wait for the flags, because the agent restarts etcd if the member list has changed since etcd
+    // started.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();
@@ -178,8 +179,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, set when it was \
         created; this member ignores its own values, 80 and 800";
     assert!(log.contains(said), "{log}");
-    // The cluster's timings still apply after a restart with other flags while the first host is
-    // down.
+    // Restart the member with other flags while the first host is down. The member must still use
+    // the cluster's timings.
     drop(first);
     second.kill();
     let second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));

@@ -1,5 +1,6 @@
 //! Agents are killed at random moments while a cluster is created and while a host joins or leaves.
-//! No etcd stays behind, the next start works, and no incomplete member remains.
+//! After each kill, the agent's etcd must exit, the next start must work, and no half-added member
+//! may remain.
 //!
 //! The moment of each kill is computed from a sequence number, so a long run can be resumed:
 //! `QUORATE_KILLS=0..500` tries 500 moments, `QUORATE_KILLS=17` one.
@@ -112,8 +113,9 @@ impl Site {
             self.agents[victim] = self.start(victim);
         }
         healthy(&self.agents.iter().collect::<Vec<_>>(), 3);
-        // All listed members are among the three hosts, with the ids in their state directories. A
-        // host that was killed before it had left may leave now and join again with a new id.
+        // Each listed member must have the ID that one of the three hosts has in its state
+        // directory. Wait for this: a host that was killed while leaving may finish leaving now,
+        // and rejoin with a new ID.
         self.agents[0].until(LONG, |s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
             let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();

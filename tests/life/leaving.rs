@@ -67,7 +67,8 @@ fn leaves(size: usize, way: Way) {
         Way::Terminate => String::new(),
     };
     if size == 1 {
-        // The last host keeps the data. The command reports that in advance.
+        // The last host cannot hand its data to another host, so it keeps the data. The command
+        // announces this.
         assert!(said.is_empty() || said.contains("h1 is the only voter"), "{said}");
         writer.end();
         assert_eq!(agents[0].stop(Signal::SIGINT, LONG).0, 0, "{}", agents[0].log());

@@ -48,7 +48,7 @@ fn members(agent: &Agent) -> Vec<(String, String)> {
     members.iter().map(|one| (text(&one["host"]), text(&one["id"]))).collect()
 }
 
-/// Without a spare, a removal would gain nothing, and the voter may return.
+/// If no spare can replace a dead voter, removing it gains nothing. The voter may also come back.
 #[test]
 fn dead_voter_keeps_its_place_without_a_spare() {
     let (hosts, mut agents) = three();

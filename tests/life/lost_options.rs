@@ -11,7 +11,8 @@ use nix::sys::signal::Signal;
 use crate::support::host::{Host, numbers};
 use crate::support::{Agent, LONG, PROGRAM, wait_with};
 
-/// A directory with a managed and a collected file, where everything else is removed.
+/// A graph with a purged directory. The agent removes everything in it except managed and collected
+/// files.
 const GRAPH: &str = "graph: g\nresources:\n  file:\n  - name: DIR/here/\n    state: exists\n    \
     recurse: true\n    purge: true\n  - name: DIR/here/own\n    content: own\n  - name: \
     \"@@self\"\n    path: /x/self\n    content: self\n";
@@ -25,7 +26,7 @@ resources:
 ";
 /// The number of cases that run in parallel. It can be high, because the agents mostly wait.
 const AT_ONCE: usize = 12;
-/// Number of runs without `QUORATE_OPTIONS`.
+/// The number of runs if `QUORATE_OPTIONS` is not set.
 const USUAL: usize = 12;
 /// How many seconds an agent gets to decide which files to purge.
 const DECIDES: &str = "9";
@@ -49,7 +50,7 @@ enum Wrong {
     AllMissing,
 }
 
-/// The host whose options go wrong, and another one that exports a file to it.
+/// The host that is started with wrong options, and a second host that exports a file to it.
 struct Site {
     host: Host,
     words: Vec<String>,
@@ -202,7 +203,8 @@ fn wrongs(words: &[String]) -> Vec<Wrong> {
 #[test]
 fn wrong_options_never_delete_files() {
     let runs = numbers("QUORATE_OPTIONS", || {
-        // This stride covers all three states, each with different options.
+        // Take every 31st case. This sample covers members, clients and standalone agents, each
+        // with different options.
         (0..USUAL).map(|n| n * 31).collect()
     });
     let next = AtomicUsize::new(0);

@@ -66,8 +66,9 @@ fn member_is_listed_at_its_new_address_after_a_move() {
     assert!(written.gap < Duration::from_secs(2), "{written:?}");
 }
 
-/// All other hosts have new addresses, so the removed member's etcd cannot reach them. Their
-/// answers also arrive after the starting agent has stopped waiting.
+/// A member was removed while it was down, and the other members now have new peer URLs, so its
+/// etcd cannot reach them. They are also frozen while its agent starts, so the agent learns of the
+/// removal only later.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();

@@ -125,7 +125,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     assert_eq!(status["role"], "learner");
 }
 
-/// The seed creates another cluster at the old address.
+/// The seed loses its state directory, and creates a new cluster at its old address.
 #[test]
 fn wiped_seed_is_reported_within_3_seconds() {
     let (hosts, [mut first, second, third]) = three();

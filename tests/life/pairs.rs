@@ -42,7 +42,7 @@ const CONVERGED: Duration = Duration::from_secs(15 + 3);
 
 /// The pairs to try.
 fn wanted() -> Vec<usize> {
-    // Each step of the controller, with different steps of the joining host.
+    // By default, pair each step of the controller with a different step of the joining host.
     let usual = || (0..DECIDER.len()).map(|n| (n + 2) * DECIDER.len() + n).collect();
     numbers("QUORATE_PAIRS", usual)
 }
@@ -109,7 +109,7 @@ fn play(joiner: &str, decider: &str) -> Duration {
         };
         let mut found = None;
         wait_with(LONG, what, || {
-            // This check does not collect the exit status.
+            // `is_gone` does not reap the process, so its exit code can still be read below.
             found = agents.iter().position(Agent::is_gone);
             found
         });

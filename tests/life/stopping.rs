@@ -83,8 +83,8 @@ fn writes_continue_after_first_host_leaves() {
     assert_eq!(phases, ["none", "none", "member"]);
 }
 
-/// Agents first poll a new cluster after a few seconds. Until then, the first host does not know
-/// about the other hosts.
+/// An agent first polls a new cluster after a few seconds. In this test, the first host leaves
+/// before that poll, so it does not know the other hosts yet.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -198,13 +198,13 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(slowest < Duration::from_secs(1), "{slowest:?}");
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
-    // If etcd is killed after creating its log but before writing the first entry, the log can
-    // never elect a leader.
+    // A kill can leave etcd with an empty log, with which it can never elect a leader. The agent
+    // archives such data as `unfounded`. No other data may be archived.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }
 
-/// The old etcd is still shutting down, and its ports are not free yet.
+/// When the new agent starts, the killed agent's etcd may still be running and holding its ports.
 #[test]
 fn agent_restarted_right_after_a_kill_is_accepted() {
     let host = Host::new("h1");
@@ -218,7 +218,8 @@ fn agent_restarted_right_after_a_kill_is_accepted() {
     healthy(&[&agent], 1);
 }
 
-/// Ctrl-C reaches all processes in the foreground of the terminal. Only etcd must ignore it.
+/// A terminal sends Ctrl-C to all its foreground processes. The agent must react to it, but its
+/// etcd must keep running until another member leads.
 #[test]
 fn etcd_survives_ctrl_c_until_leadership_has_moved() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

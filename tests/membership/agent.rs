@@ -1,5 +1,5 @@
-//! One simulated agent: the pure parts of the real agent, and a shell that only passes events and
-//! commands between them.
+//! One simulated agent. It uses the real agent's decision code, and replaces the I/O with a thin
+//! layer that passes events and commands.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,14 +40,15 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The name claim that the agent held when it offered to become a member.
+    /// The agent's claim on its host name at the time when it offered to become a member.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
     ladder: Option<Leave>,
-    /// When the agent decided to leave, and whether its plan predicted that it would leave.
+    /// When the agent planned its shutdown, and whether the plan predicted that it would leave the
+    /// cluster.
     plan: Option<(u64, bool)>,
-    /// Whether there were no recent faults when the agent was asked to stop.
+    /// Whether the agent was asked to stop during a period without faults.
     pub(crate) calm: bool,
     /// Whether the agent has stopped acting as controller and refreshing its name claim.
     ceased: bool,
@@ -60,7 +61,7 @@ impl World {
         Duration::from_millis(self.now - agent.born)
     }
 
-    /// Starts an agent according to the table in `startup`.
+    /// Starts an agent. The real `startup` module decides its first step.
     pub(crate) fn start(&mut self, i: usize) {
         let host = &self.hosts[i];
         let listed = host.folder.member.is_some_and(|id| self.etcd.member(id).is_some());
@@ -85,7 +86,8 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // A starting host can change the plans of other hosts.
+        // A starting host can invalidate the shutdown plans of other hosts, so do not check those
+        // plans.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,
@@ -223,7 +225,8 @@ impl World {
         Some(Health { ours: true, led: probe.leader != 0, learner: probe.learner })
     }
 
-    /// Continues the current command if it needs an answer of the cluster.
+    /// Advances the agent's current command, if that command is waiting for an answer from the
+    /// cluster.
     fn go_on(&mut self, i: usize, agent: &mut Agent) {
         let done = match agent.membership.in_hand() {
             Some(Command::Accept { .. }) if self.ask(i) == Some(Luck::Good) => {

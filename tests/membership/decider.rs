@@ -21,8 +21,8 @@ use super::world::{Luck, TICK, World};
 const FRESH: u64 = 2_000;
 /// Time until a voter that does not answer counts as dead, in milliseconds.
 const DEAD_AFTER: u64 = 10_000;
-/// How long decisions may be based on outdated state after a fault or a new desired size: the
-/// maximum age of an observation plus one tick.
+/// How long the controller may still act on outdated state after a fault or a change of the desired
+/// size. This is the maximum age of an observation plus one tick.
 pub(crate) const SETTLED: u64 = FRESH + TICK;
 
 /// The state of a controller.
@@ -214,8 +214,8 @@ impl World {
         fence: LeaderClaim,
     ) {
         let (seen, observation) = looked;
-        // Lose these requests more often, because this test is about the consequences of such
-        // losses.
+        // Lose requests for membership changes more often than other requests, because the test
+        // must cover recovery from these losses.
         let luck = match (self.ask(i), self.dice.below(10)) {
             (Some(Luck::Lost) | None, _) | (_, 0) => Luck::Lost,
             (_, 1) => Luck::Mute,
@@ -277,7 +277,8 @@ impl World {
         closed.map(|done| done.revision)
     }
 
-    /// Checks that only the controller with the newest claim opens or closes a change.
+    /// Checks that a membership change is started or finished only by the controller that claimed
+    /// the role last.
     fn judge_claim(&mut self, fence: LeaderClaim) {
         let newest = self.etcd.get(&keys::controller()).map(|e| e.revision);
         if newest.is_none_or(|newest| newest != fence.revision) {
@@ -285,8 +286,9 @@ impl World {
         }
     }
 
-    /// Compares a removal with the true state, unless a fault was too recent to be known. The other
-    /// voters must keep a quorum. The removed voter must be dead, leaving or surplus.
+    /// Checks that the removal of a voter is justified by the true state. Skips the check if the
+    /// last fault is so recent that the controller cannot know about it. The other voters must keep
+    /// a quorum. The removed voter must be dead, leaving or surplus.
     fn judge_removal(&mut self, ticket: &ChangeRecord) {
         let id = ticket.member;
         let voters = self.etcd.voters();
@@ -314,8 +316,8 @@ impl World {
         }
     }
 
-    /// Whether a host's etcd has been unreachable for too short a time to count as dead. The
-    /// threshold is `DEAD_AFTER`, or ten times as long if its agent has kept running.
+    /// Whether it is too early to count a host's unreachable etcd as dead. The etcd counts as dead
+    /// after `DEAD_AFTER`, or after ten times as long if its agent has kept running.
     fn is_brief(&self, i: usize) -> bool {
         let host = &self.hosts[i];
         let silent = self.now - host.reached_at;

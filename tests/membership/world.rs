@@ -79,8 +79,8 @@ pub(crate) struct Host {
     /// Hosts in the same group can reach each other.
     pub(crate) group: u64,
     back_at: u64,
-    /// The last time when the leader could reach this host's etcd. Contacts that are short enough
-    /// for a health check to miss do not count.
+    /// The last time when the leader could reach this host's etcd. Very short periods of contact do
+    /// not count, because the controller's health check can miss them.
     pub(crate) reached_at: u64,
     reached_since: Option<u64>,
     /// Until this time, the host's etcd does not become ready as a new member.
@@ -115,7 +115,7 @@ pub(crate) struct World {
     pub(crate) trace: String,
     /// Number of membership changes.
     pub(crate) changes: u64,
-    /// Number of leave plans that were compared with the result.
+    /// How many times an agent's plan for leaving the cluster was compared with the actual result.
     pub(crate) plans: u64,
     /// The last time when a request got lost, a disk was full, or an agent started.
     pub(crate) unlucky: u64,
@@ -217,8 +217,8 @@ impl World {
         })
     }
 
-    /// The time since when a host's agent and etcd have been running. If one of them is missing, a
-    /// time far in the future.
+    /// The time since which both a host's agent and its etcd have been running. Returns a time far
+    /// in the future if either is not running.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {
@@ -258,7 +258,8 @@ impl World {
                 continue;
             }
             let since = *self.hosts[i].reached_since.get_or_insert(self.now);
-            // The controller checks once a second, and can be busy for three seconds.
+            // Count only contact that the controller must have noticed. It checks once a second,
+            // and can be busy for three seconds.
             if self.now - since > 4_500 {
                 self.hosts[i].reached_at = self.now;
             }
@@ -493,9 +494,9 @@ impl World {
         }
     }
 
-    /// Deletes the data of a member if the others can tolerate that. They cannot while a healthy
-    /// voter is being removed, because that decision may use an observation that is two seconds
-    /// old.
+    /// Deletes the data of a member, but only if the cluster can tolerate the loss. It cannot while
+    /// a healthy voter is being removed, because the controller may base that removal on an
+    /// observation that is two seconds old.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

@@ -19,8 +19,8 @@ resources:
     value: x
 ";
 
-/// Completes as bash does: calls the function that the script registered for `quorate` with the
-/// words so far and the position of the incomplete one.
+/// A script that imitates completion in bash. It calls the completion function of `quorate` with
+/// the words typed so far and the position of the last word.
 const BASH: &str = r#"
 source <(quorate completions bash)
 COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)) COMP_LINE="$*"
@@ -53,7 +53,7 @@ impl Desk {
         let site = Site::new();
         std::fs::create_dir(site.path("bin")).expect("a folder");
         std::os::unix::fs::symlink(PROGRAM, site.path("bin/quorate")).expect("a link");
-        // As a pattern, `kv[ab]` matches this name.
+        // If the shell expands the export name `kv[ab]` as a glob, it matches this file.
         std::fs::write(site.path("kva"), "").expect("a file");
         Desk(site)
     }

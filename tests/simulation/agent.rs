@@ -1,5 +1,5 @@
-//! One simulated agent: the pure parts of the real one, and a shell that only moves data between
-//! them. The environment provides time, other hosts and faults.
+//! One simulated agent. It uses the real agent's decision code, and replaces the I/O with a thin
+//! layer that passes data. The environment provides time, other hosts and faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(crate) struct Agent {
     collector: Collector,
     collected: Vec<Collected>,
     roster: Roster,
-    /// Whether everything has been read since the connection was made.
+    /// Whether the agent has read all exports since it connected to the store.
     pub(crate) complete: bool,
     seen: i64,
     written: i64,
@@ -251,7 +251,7 @@ fn guarded(plan: PublishPlan, guard: Compare) -> Vec<Txn> {
     txns
 }
 
-/// Binds a claim to a lease.
+/// Returns the operation that writes a presence record with this lease.
 pub(crate) fn claimed(claim: Claim, lease: LeaseId) -> Op {
     Op::Put { key: claim.key, value: claim.value, lease: Some(lease) }
 }

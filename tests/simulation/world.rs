@@ -51,7 +51,8 @@ struct Host {
     /// dropped.
     link: u64,
     connected: bool,
-    /// Arrival time of the last event. Events arrive in order, so later ones cannot arrive earlier.
+    /// When the last event that was sent to this host arrives. The next event must not arrive
+    /// earlier.
     arrival: u64,
     refreshed: u64,
     /// Whether there may be something to write to the store.

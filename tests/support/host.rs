@@ -33,8 +33,8 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
     }
 }
 
-/// Restarts a killed agent until the start succeeds. If the agent had no identity yet, its name
-/// stays taken until the lease expires.
+/// Restarts a killed agent until the start succeeds. If the agent was killed before it had saved
+/// its identity, its host name stays in use until the old lease expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     loop {
         let mut agent = start();
@@ -116,7 +116,8 @@ impl Host {
         self.start_with(&self.words(seeds))
     }
 
-    /// Starts the host's agent with the original command. The first host gets no seed.
+    /// Starts the host's agent with `founder` as its seed. If this host is `founder`, it gets no
+    /// seed.
     pub(crate) fn again(&self, founder: &Host) -> Agent {
         if self.name == founder.name { self.start(&[]) } else { self.start(&[founder]) }
     }

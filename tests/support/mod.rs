@@ -88,8 +88,8 @@ impl Site {
         Site { folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
-    /// Creates an empty folder outside the system's temporary folder, where files of other programs
-    /// would wake the agent.
+    /// Creates an empty folder outside the system's temporary folder. In that shared folder, files
+    /// of other programs would wake the agent.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }
@@ -187,7 +187,7 @@ impl Agent {
         self.stop(Signal::SIGKILL, LONG);
     }
 
-    /// Whether the agent's process has ended. Does not collect the exit status.
+    /// Whether the agent's process has ended. Does not reap the process.
     pub(crate) fn is_gone(&self) -> bool {
         let state = std::fs::read_to_string(format!("/proc/{}/stat", self.pid()));
         state.unwrap_or_default().rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'))

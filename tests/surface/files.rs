@@ -126,8 +126,8 @@ fn missing_source_leaves_mirrored_tree_untouched() {
     std::fs::write(site.path("tree/sub/b"), "edited").expect("a file");
     holds(&site, 5, "tree/sub/b", "b");
     std::fs::rename(site.path("source"), site.path("away")).expect("a move");
-    // If the agent missed the event for the source, the next event in the tree makes it check the
-    // source.
+    // Also remove a managed file. This makes the agent check the source even if it missed the event
+    // for the rename.
     std::fs::remove_file(site.path("tree/a")).expect("it was there");
     let status = has_state(&site, &agent, "file[tree]", "failed");
     assert!(error_of(&status, "file[tree]").contains(&site.fill("DIR/source")), "{status}");
@@ -152,7 +152,8 @@ fn smallest_graph_converges() {
     converged("graph: g\nresources:\n  noop:\n  - name: n\n    comment: says nothing\nedges:\n");
 }
 
-/// A graph of two files and an exec. One file is also in the next graph.
+/// A graph with the given file, a file `kept` and an exec. Only the given file differs between the
+/// old and the new graph.
 fn half(file: &str) -> String {
     format!(
         "graph: g\nresources:\n  file:\n  - {{name: {file}, path: DIR/{file}, content: \
@@ -271,7 +272,7 @@ fn moved_file_is_created_again() {
     has_state(&site, &agent, "file[DIR/d/f1]", "ok");
     std::fs::rename(site.path("d/f1"), site.path("d/f2")).expect("a move");
     holds(&site, 5, "d/f1", "x");
-    // The agent's own write comes back as an event. After it, nothing is pending.
+    // The agent also receives an event for its own write. Wait until it has handled that event.
     agent.status_where(10, "it is quiet", |one| one["converged"] == true);
     let before = wait_for(10, "the count stays", || {
         let first = runs(&site);

@@ -1,6 +1,6 @@
-//! Compatibility with the YAML files of mgmt. Two tables name the test for each of the 68 files in
-//! its `examples/yaml`, and for each of its shell tests about YAML. The tests use graphs of their
-//! own, with shorter times.
+//! Compatibility with the YAML files of mgmt. One table names a test for each of the 68 files in
+//! mgmt's `examples/yaml`. Another table does so for mgmt's shell tests about YAML. The tests use
+//! graphs of their own, with shorter times.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -42,7 +42,8 @@ fn refused(graph: &str) -> String {
     said
 }
 
-/// The file with the test for an example, and text that the file must contain.
+/// The test that covers an example: the path of its source file, and a text that this file must
+/// contain.
 type Shown = (&'static str, &'static str);
 
 const ORDER: &str = "tests/surface/order.rs";

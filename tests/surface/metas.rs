@@ -81,7 +81,7 @@ fn burst_heals_at_once_and_the_rest_one_by_one() {
     wait_for(10, "it is made", || site.read("f").filter(|text| text == "x"));
     let first = healed_after(&site, "f", 5);
     assert!(first < Duration::from_secs(1), "{first:?}");
-    // The rate limiter grants one token per second, and each change needs at least one.
+    // The `limit` allows one run per second, and each change needs at least one run.
     let rest: Duration = (0..8).map(|_| healed_after(&site, "f", 10)).sum();
     assert!(rest >= Duration::from_secs(2), "{rest:?} for eight after a burst of five");
 }
@@ -101,7 +101,8 @@ fn polled_file_heals_at_next_poll() {
     }
     let watched = healed_after(&site, "watched", 5);
     assert!(watched < Duration::from_secs(1), "{watched:?}");
-    // The first change is restored at a tick, so the next tick is a whole interval away.
+    // The agent restores the first change when it polls. The second change then has to wait for a
+    // whole poll interval.
     healed_after(&site, "slow", 5);
     let slow = healed_after(&site, "slow", 5);
     assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");

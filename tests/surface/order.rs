@@ -1,6 +1,6 @@
 //! The order and the duration of commands in chains, diamonds and fans.
 //!
-//! Ten seconds of mgmt's examples are [`TEN`] milliseconds here.
+//! Where mgmt's examples sleep for ten seconds, these tests sleep for [`TEN`] milliseconds.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) steps: &'a [(&'a str, u32)],
     /// Pairs of names: the first runs before the second.
     pub(crate) edges: &'a [(&'a str, &'a str)],
-    /// More keys for each step, indented by four.
+    /// Extra YAML lines for each step, indented by four spaces.
     pub(crate) more: &'a str,
 }
 
@@ -146,7 +146,8 @@ fn both_sides_of_a_diamond_run_at_once() {
     done.took("exec2", 3 * TEN);
 }
 
-/// A chain of three and a separate command. Their names look like those of packages.
+/// A chain of three and a separate command. They are named after the package and service resources
+/// that they stand in for.
 const NAMED: Steps<'_> = Steps {
     steps: &[("pkg10", TEN), ("svc10", TEN), ("exec10", TEN), ("pkg15", TEN * 3 / 2)],
     edges: &[("pkg10", "svc10"), ("svc10", "exec10")],

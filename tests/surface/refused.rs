@@ -3,7 +3,8 @@
 
 use super::{answer, refused};
 
-/// An example of mgmt, equivalent resources, and the expected messages.
+/// The name of an mgmt example, resources that are equivalent to it, and the expected error
+/// messages.
 struct Row {
     file: &'static str,
     resources: &'static str,

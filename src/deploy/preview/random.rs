@@ -1,4 +1,5 @@
-//! Compares previews of random directories with the graphs that simulated hosts reach.
+//! Deploys random directories to simulated hosts, and checks that the preview predicts the graphs
+//! that the hosts end up with.
 //!
 //! The hosts get the new directory at different moments. They publish, read and compile in a random
 //! order until nothing changes. `QUORATE_CASES=N` tries N directories, and `QUORATE_CASE=N` repeats
@@ -43,7 +44,8 @@ impl Dice {
         all[self.below(all.len())]
     }
 
-    /// `, hosts: […]` with some of the hosts, or nothing.
+    /// Randomly returns either an empty string or the YAML fragment `, hosts: […]` with random
+    /// hosts.
     fn hosts(&mut self) -> String {
         let some: Vec<&str> = HOSTS.into_iter().filter(|_| self.one_in(2)).collect();
         if self.one_in(2) { format!(", hosts: [{}]", some.join(", ")) } else { String::new() }
@@ -212,11 +214,11 @@ impl SimulatedHost {
             }
             self.now = self.planner.next_look().unwrap_or_default().max(self.now);
         }
-        panic!("it does not come to rest");
+        panic!("the graph of the host keeps changing");
     }
 }
 
-/// The labels of the hosts, from the operators' records.
+/// Creates site settings with random host labels, as if an operator had stored them.
 async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
     for host in HOSTS {
         let mut record = HostRecord::default();

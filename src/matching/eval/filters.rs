@@ -1,8 +1,7 @@
 //! The filters that expressions can use after `|`.
 //!
-//! Each filter charges the evaluation's budget before it reads or creates data. No filter puts a
-//! list into a list: each item of its result was an item of its input, or is a single text or
-//! number.
+//! Each filter charges the evaluation's budget before it reads or creates data. Filters never add a
+//! level of nesting: each item in a result is either an item of the input, a text or a number.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -1,9 +1,10 @@
 //! Evaluates expressions and templates within a budget.
 //!
-//! Before a step runs, the budget is charged for the step and for each byte and item that the step
-//! reads or creates. So no evaluation takes more than 64 MiB or 50 ms, whatever the template and
-//! the exports contain. Existing values are never copied. Expressions cannot compare or concatenate
-//! lists and maps, or build them from variables. This rules out exponential growth through nesting.
+//! Each step of an evaluation has a fixed cost, plus a cost for each byte and list item that it
+//! reads or creates. This cost is subtracted from the budget before the step runs. So no evaluation
+//! takes more than 64 MiB or 50 ms, whatever the template and the exports contain. Existing values
+//! are never copied. Expressions cannot compare or concatenate lists and maps, or build them from
+//! variables. A template therefore cannot make a value grow exponentially by nesting it in itself.
 
 mod filters;
 pub(crate) mod parse;

@@ -1,9 +1,10 @@
 //! Reads only the resources that an edit has changed.
 //!
-//! The lines from the first to the last changed resource are read as a separate list. Two parent
-//! keys are put before these lines, indented as in the whole text, so that the parser is in the
-//! same state. If the lines are not a list of resources, or cause any error or warning, the caller
-//! must read the whole text. Only that full read reports the mistakes.
+//! The lines from the first to the last changed resource are read as a separate list. Their two
+//! parent keys, `resources:` and the kind, are prepended with the original indentation. The parser
+//! then reads the lines exactly as it would in the whole text. If the lines are not a list of
+//! resources, or cause any error or warning, the caller must read the whole text. Only that full
+//! read reports the mistakes.
 
 use std::ops::Range;
 
@@ -24,8 +25,9 @@ use crate::yaml::tree::parser;
 pub struct Edit {
     /// The new versions of the changed resources.
     pub resources: Vec<ResourceSpec>,
-    /// Whether the edit leaves all relations within the program unchanged. This requires the same
-    /// resources in the same order, no `hosts`, the same export settings and the same senders.
+    /// Whether the edit leaves the relations between resources unchanged. This requires the same
+    /// resources in the same order, with the same `export` and `recv`. None of the changed
+    /// resources may have `hosts`.
     pub in_place: bool,
     replaced: Range<usize>,
     starts: Vec<usize>,
@@ -113,8 +115,8 @@ fn alike(old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     old.len() == new.len() && old.iter().zip(new).all(pair)
 }
 
-/// Whether each resource manages the same object with the same settings as before. If not, it may
-/// now conflict with another resource.
+/// Whether each edited resource still manages the same object, such as a file, with the same
+/// settings. If not, the resource may now conflict with another resource.
 fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     let kept = |spec: &ResourceSpec| {
         let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind());
@@ -158,7 +160,8 @@ impl<'a> Cut<'a> {
         let same = common_start(old.as_bytes(), new.as_bytes());
         let room = old.len().min(new.len()) - same;
         let same_end = common_end(old.as_bytes(), new.as_bytes()).min(room);
-        // Text immediately before a resource may belong to the previous resource.
+        // A change at the very start of a resource may extend the previous resource, so include
+        // that resource too.
         let first = seams.starts.partition_point(|start| *start < same).checked_sub(1)?;
         let list = seams.list_of(first)?;
         let behind = seams.starts.partition_point(|start| *start < old.len() - same_end);

@@ -130,8 +130,8 @@ impl<'a> KeyPath<'a> {
         (starts == [at] && dash == self.dash).then_some(())
     }
 
-    /// The number of values in the lines before the list: each key, its value, and the map that
-    /// contains them.
+    /// The number of YAML values that the prepended lines add: one for the top-level map, and two
+    /// for each key with its value.
     fn values(self) -> usize {
         1 + 2 * self.keys().count()
     }
@@ -254,7 +254,8 @@ struct LineShape<'a> {
 }
 
 impl<'a> LineShape<'a> {
-    /// Processes the next line. Returns whether a list entry other than the first one starts there.
+    /// Processes the next line. Returns whether the line starts a list entry. The first entry of
+    /// each list does not count.
     fn at(&mut self, line: &'a str) -> bool {
         let rest = line.trim_start_matches(' ');
         let indent = line.len() - rest.len();

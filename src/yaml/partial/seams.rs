@@ -16,7 +16,7 @@ pub struct Seams {
     pub(crate) lists: Vec<List>,
     /// The first byte of the first line of each resource, in the order of the program.
     pub(crate) starts: Vec<usize>,
-    /// An upper limit for the number of values in the whole text.
+    /// An upper bound for the number of YAML values in the whole text.
     pub(crate) values: usize,
 }
 

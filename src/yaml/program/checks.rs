@@ -1,5 +1,5 @@
 //! Checks that need the whole file: duplicate names, edges to missing resources, cycles, and
-//! mistakes that the kinds find in the fields.
+//! invalid fields, which each resource kind checks itself.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -136,7 +136,8 @@ struct Names<'a> {
 }
 
 impl Names<'_> {
-    /// Reports the end of an edge if no resource can ever match it.
+    /// Reports an error if an edge names a resource that this host neither applies nor could
+    /// collect.
     fn check_end(&self, id: &ResourceId, span: Span, sink: &mut Findings) {
         if self.here.contains_key(id) || self.may_be_collected(id.kind()) {
             return;
@@ -176,8 +177,8 @@ impl Names<'_> {
         self.rules.iter().any(|rule| rule.takes(kind))
     }
 
-    /// The resource that was probably meant: one with a similar name, or with this name but another
-    /// kind.
+    /// Suggests the resource that the user probably meant. It has a similar name, or the same name
+    /// and another kind.
     fn meant(&self, id: &ResourceId) -> Option<String> {
         let known: BTreeSet<&ResourceId> = self.here.keys().copied().collect();
         let same_kind = known.iter().filter(|other| other.kind() == id.kind());

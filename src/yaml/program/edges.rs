@@ -45,7 +45,8 @@ impl Reader<'_> {
                 "to" => (given[1], ends[1]) = (true, self.end("to", value, sink)),
                 _ => {
                     sink.unknown_key("", key, " in an edge", KEYS);
-                    // Do not report a misspelt key a second time as a missing key.
+                    // If the key is a misspelling of a known key, do not also report the known key
+                    // as missing.
                     match nearest(&key.text, KEYS) {
                         Some("from") => given[0] = true,
                         Some("to") => given[1] = true,

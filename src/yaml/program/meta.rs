@@ -72,7 +72,7 @@ impl Draft {
             "autogroup" => meta.autogroup = flag(true, sink),
             "retry" => {
                 let range = -1..=i64::from(i16::MAX);
-                let help = "write how often to retry a failed run; -1 retries until it succeeds";
+                let help = "write the number of retries; -1 retries until it succeeds";
                 let found = number(name, value, range, help, sink);
                 let times = |times| u16::try_from(times).map_or(Retry::Forever, Retry::Times);
                 meta.retry = found.map_or(meta.retry, times);
@@ -86,7 +86,7 @@ impl Draft {
                 meta.timeout = millis(number(name, value, ANY, help, sink));
             }
             "poll" => {
-                let help = "write whole seconds between two runs; 0 watches for changes instead";
+                let help = "write the interval in whole seconds, or 0 to watch for changes";
                 let found = number(name, value, U32, help, sink).filter(|seconds| *seconds > 0);
                 meta.poll = found.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
             }
@@ -112,7 +112,7 @@ impl Draft {
                 Some((_, span)) => (span, "`burst: 0` with a finite `limit`"),
                 None => (span, "a finite `limit` without `burst`"),
             };
-            let found = Diagnostic::error(span, format!("{said} would never let an event pass"));
+            let found = Diagnostic::error(span, format!("{said} would delay every run forever"));
             sink.add(found.with_help("write how many events may cause runs at once: `burst: 1`"));
         }
         self.meta
@@ -146,7 +146,7 @@ fn number(
     None
 }
 
-/// The duration in a text such as `30s`, as a multiple of this unit.
+/// Parses a duration such as `30s`, and returns it as a number of `unit`s.
 fn in_units(value: &Node, unit: Duration) -> Option<u128> {
     let Data::Scalar { text, .. } = &value.data else { return None };
     let digits = text.find(|c: char| !c.is_ascii_digit())?;

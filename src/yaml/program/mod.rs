@@ -62,7 +62,7 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
             }
             "comment" => {}
             "resources" => resources(kinds, value, &mut program, &mut shelf, sink),
-            // Read the edges later, when all unknown kinds have been reported.
+            // Read the edges after the resources, so that an unknown kind is reported only once.
             "edges" => edges.push(value),
             "collect" => rules::read(kinds, &value, &mut program.collect, sink),
             "remote" => {
@@ -72,7 +72,7 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
             unknown => {
                 let found = Diagnostic::error(key.span, format!("unknown key `{unknown}`"));
                 sink.add_with_hint(found, || match unknown {
-                    // Other tools use these names.
+                    // Other tools use these names for the list of resources.
                     "types" | "tasks" => Some("did you mean `resources`?".to_owned()),
                     _ => suggest(unknown, KEYS, "known keys"),
                 });

@@ -19,7 +19,7 @@ struct Owner<'a> {
 struct Owners<'a> {
     /// Resources that manage the object as a whole.
     whole: Vec<Owner<'a>>,
-    /// Resources that manage one line each, by line.
+    /// Resources that each manage one line of a file, keyed by that line.
     parts: HashMap<String, Owner<'a>>,
 }
 

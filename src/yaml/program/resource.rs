@@ -21,12 +21,12 @@ pub(crate) struct ReadSoFar {
     /// Unknown kinds that were already reported. Edges that name these kinds need no second
     /// message.
     pub(crate) unknown_kinds: BTreeSet<String>,
-    /// The indices of resources with mistakes in their fields. If the kind reports a missing field
-    /// for such a resource, the earlier mistake may be the cause.
+    /// The indices of resources with mistakes in their fields. Such a resource gets no further
+    /// error about a missing field, because the earlier mistake may be the cause.
     pub(crate) damaged: BTreeSet<usize>,
     /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,
-    /// The kind of the previous resource. The next resource can usually share it.
+    /// The kind of the previous resource. The next resource can usually reuse this string.
     kind: Option<Arc<str>>,
 }
 
@@ -128,7 +128,7 @@ fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {
 #[derive(Default)]
 struct Draft {
     name: Option<(String, Span)>,
-    /// Whether there was a name with a mistake, which was already reported.
+    /// Whether the resource has an invalid name, which was already reported.
     name_refused: bool,
     meta: Option<Meta>,
     receives: BTreeMap<String, ReceiveSpec>,
@@ -192,22 +192,22 @@ impl Draft {
         }
     }
 
-    /// The export settings, from the `@@` prefix and the keys `export` and `hidden`, which must
-    /// agree.
+    /// Builds the export settings from the `@@` prefix and the keys `export` and `hidden`. Reports
+    /// an error if these contradict each other.
     fn export(&self, marked: bool, span: Span, sink: &mut Findings) -> Option<Export> {
         for (key, setting) in [("export", self.exported), ("hidden", self.hidden)] {
             if let (true, Some((false, at))) = (marked, setting) {
-                let message = format!("`{key}: false` contradicts the mark `{MARK}` of the name");
+                let message = format!("`{key}: false` contradicts the `{MARK}` before the name");
                 let found = Diagnostic::error(at, message).with_related(span, "marked here");
                 sink.add(found.with_help(
-                    "remove the mark; to export and also apply the resource, add `export: true`",
+                    "remove the `@@`; to export and also apply the resource, add `export: true`",
                 ));
             }
         }
         let exported = marked || self.exported.is_some_and(|(set, _)| set);
         let hidden = marked || self.hidden.is_some_and(|(set, _)| set);
         if let (false, Some((true, at))) = (exported, self.hidden) {
-            let message = "a hidden resource that is not exported does nothing";
+            let message = "a resource with `hidden: true` does nothing unless it is exported";
             let found = Diagnostic::error(at, message);
             sink.add(found.with_help("add `export: true`, or remove the resource"));
         }
@@ -233,7 +233,7 @@ impl Draft {
     }
 }
 
-/// Reports an unknown key. Returns whether `name` was probably meant.
+/// Reports an unknown key. Returns whether the key is probably a misspelling of the key `name`.
 fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     let (name, kind_name) = (&*key.text, kind.name());
     if name == "pollint" || (name == "state" && kind_name == "exec") {

@@ -142,7 +142,7 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
     check_kind(kinds, rule, &kind, kind_span, sink)?;
     if pattern.is_none() && kind == "file" && sink.mark() == before {
         let message =
-            "a rule without `pattern` lets other hosts choose the paths of their files here";
+            "without `pattern`, other hosts can choose where this host writes their files";
         let found = Diagnostic::warning(kind_span, message);
         sink.add(found.with_help("add `pattern: /DIRECTORY/`"));
     }

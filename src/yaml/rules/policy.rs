@@ -20,7 +20,7 @@ use crate::yaml::tree::parser;
 /// The conditions that a rule can have.
 const KEYS: [&str; 4] = ["hosts", "kinds", "names", "channels"];
 
-/// Reads a policy. The rules are returned only if no message is an error.
+/// Reads a policy. The rules are returned only if there are no errors; warnings are allowed.
 pub fn policy(text: &str) -> (Option<Vec<PolicyRule>>, Vec<Diagnostic>) {
     let mut sink = Findings::default();
     let rules = parser::document(text, &mut sink).and_then(|one| rules(&one.root, &mut sink));
@@ -140,7 +140,7 @@ pub fn policy_text(rules: &[PolicyRule]) -> String {
     };
     let rules: Vec<_> = rules.iter().map(rule).collect();
     serde_yaml::to_string(&BTreeMap::from([("rules", rules)]))
-        .expect("maps with text as keys are YAML")
+        .expect("a map with text keys is valid YAML")
 }
 
 fn selector(hosts: &HostSelector) -> Json {

@@ -1,5 +1,5 @@
 //! Reads a collect rule in quorate's own format (a "full rule"). Reports settings that can never
-//! work, or that would select more than they seem to.
+//! work, and settings that would select more exports than the user probably expects.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -191,7 +191,8 @@ pub(crate) fn condition(lead: &str, value: &Node, sink: &mut Findings) -> Option
     (sink.mark() == before).then_some(Where::All(all))
 }
 
-/// Whether a condition accepts only certain hosts, regardless of the other data of an export.
+/// Whether a condition restricts the exporting hosts by name or by host label, whatever else an
+/// export contains.
 pub(crate) fn chooses_hosts(condition: &Where) -> bool {
     match condition {
         Where::All(list) => list.iter().any(chooses_hosts),
@@ -206,8 +207,8 @@ fn chooses(matcher: &Matcher) -> bool {
     match matcher {
         Matcher::Is(_) => true,
         Matcher::Glob(text) => text.chars().any(char::is_alphanumeric),
-        // A regular expression that matches one of these arbitrary texts is assumed to match every
-        // host.
+        // Try the regular expression on a few arbitrary names. If it matches any of them, assume
+        // that it matches every host.
         Matcher::Regex(_) => ["\u{1}", "a", "zz-9.q"]
             .iter()
             .all(|anything| Pattern::new(matcher).is_ok_and(|pattern| !pattern.matches(anything))),

@@ -27,7 +27,7 @@ const META: [(&str, &str, &str); 12] = [
     ("limit", "rate", "how many events per second may cause runs; default: no limit"),
     ("noop", "bool", "only check the resource, and change nothing"),
     ("poll", "int", "seconds between two runs; 0 (the default) watches for changes instead"),
-    ("retry", "int", "how often a failed run is retried; -1 retries until it succeeds"),
+    ("retry", "int", "how many times a failed run is retried; -1 retries until it succeeds"),
     ("retryreset", "bool", "a successful run resets the retry count; default: true"),
     ("rewatch", "bool", "restart a failed resource whenever a new version of the graph is loaded"),
     ("sema", "list", "locks to hold during a run: `NAME`, or `NAME:COUNT` for COUNT runs at once"),
@@ -42,7 +42,7 @@ pub fn schema() -> Value {
     schema_with(kind::all())
 }
 
-/// [`schema`] with these kinds.
+/// Like [`schema`], but only for the resource kinds in `kinds`.
 fn schema_with(kinds: &[&Kind]) -> Value {
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     let mut defs: Map<String, Value> = [
@@ -56,7 +56,7 @@ fn schema_with(kinds: &[&Kind]) -> Value {
             json!({"type": ["object", "null"],
             "additionalProperties": {"$ref": "#/$defs/element"}}),
         ),
-        // Inside a list or map, null is not allowed, because there is no default.
+        // Items of a list or map cannot be null: unlike fields, they have no default value.
         ("element", json!({"type": ["string", "number", "boolean"]})),
         ("name", json!({"type": ["string", "number", "boolean"]})),
         ("kind", json!({"enum": names})),
@@ -174,7 +174,7 @@ fn rate() -> Value {
     ]})
 }
 
-/// Also allows null, which means the default.
+/// Extends a schema so that it also allows null, which selects the default.
 fn nullable(mut schema: Value) -> Value {
     schema["type"] = json!([schema["type"], "null"]);
     schema
@@ -187,8 +187,8 @@ fn meta_key(key: &str) -> Value {
 
 fn sender_key(key: &str) -> Value {
     match key {
-        "kind" => reference("kind", "the kind of the resource that sends"),
-        "name" => reference("name", "the name of the resource that sends"),
+        "kind" => reference("kind", "the kind of the sending resource"),
+        "name" => reference("name", "the name of the sending resource"),
         "key" => reference("name", "the name of the sent value"),
         _ => Value::Null,
     }

@@ -82,9 +82,9 @@ pub(super) fn term(key: &str) -> Value {
         }
         "lifetime" => json!({"type": ["string", "null"],
             "pattern": "^(session|permanent|[0-9]+[smhd])$",
-            "description": "when the export expires: `session` (when its host is no longer \
-                present), `permanent` (never), or a duration such as `10m` (that long after the \
-                host was last present)"}),
+            "description": "when the export expires: `session` (when its host goes offline), \
+                `permanent` (never), or a duration such as `10m` (that long after its host went \
+                offline)"}),
         "when" => json!({"enum": ["ready", "declared", null],
             "description": "when to publish: `ready` (after the preceding resources have \
                 succeeded) or `declared` (immediately)"}),
@@ -127,7 +127,7 @@ fn rule_key(key: &str) -> Value {
         "take" => reference("texts", "exported fields to keep; all others are dropped"),
         "drop" => reference("texts", "exported fields to drop"),
         "as" => {
-            let name = |_| reference("text", "the name on this host, as a template");
+            let name = |_| reference("text", "a template for the name on this host");
             json!({"anyOf": [{"type": "null"}, object(&["name"], name, &["name"])],
                 "description": "the name of the resource on this host"})
         }
@@ -158,7 +158,8 @@ fn rule_key(key: &str) -> Value {
             };
             json!({"anyOf": [{"type": "null"},
                 object(&["hold", "max", "max_drop", "min"], one, &[])],
-                "description": "limits for the export count; outside them, the last set is kept"})
+                "description": "limits for the number of exports; if they are violated, the rule \
+                    keeps its previous exports"})
         }
         "wait" => wait(),
         "after" => {

@@ -7,8 +7,8 @@ use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The highest number of different keys that are shared. The limit exceeds the total number of
-/// fields of all kinds.
+/// The maximum number of different keys that get a shared copy. All kinds together have fewer
+/// fields than this.
 const KEYS_MAX: usize = 1_000;
 
 /// The keys of a map with their positions.

@@ -1,4 +1,5 @@
-//! Rewrites valid YAML that the parser rejects: tabs after a colon, and surrogate pairs as in JSON.
+//! Rewrites valid YAML that the parser rejects: a tab after a colon, and JSON-style surrogate pairs
+//! such as `\ud83d\ude80`.
 //!
 //! Callers must check with [`Mended::alters`] that the rewrite did not change a scalar value.
 

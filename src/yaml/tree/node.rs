@@ -38,8 +38,8 @@ impl Weight {
 pub(crate) enum Data {
     Scalar {
         text: String,
-        /// Whether the scalar is neither quoted, nor a block, nor tagged as text. Its text may then
-        /// stand for null, a number or a boolean.
+        /// Whether the scalar is plain in YAML's sense: it has no quotes, no `|` or `>`, and no
+        /// `!!str` tag. Only a plain scalar can stand for null, a number or a boolean.
         plain: bool,
     },
     List(Vec<Rc<Node>>),

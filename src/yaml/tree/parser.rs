@@ -76,7 +76,7 @@ pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Documen
     };
     if root.as_deref().is_none_or(Node::is_null) {
         let empty = Diagnostic::error(START, "the file is empty");
-        sink.add(empty.with_help("an empty graph is written `graph: NAME`"));
+        sink.add(empty.with_help("for an empty graph, write `graph: NAME`"));
         return None;
     }
     Some(Document { root: root?, is_plain })
@@ -102,7 +102,8 @@ pub(crate) fn plain_document(text: &str) -> Option<Document> {
     let mut builder = Builder::new(&mut scratch);
     plain::read(text, &mut builder)?;
     let root = builder.root.take()?;
-    // If there are any messages, the YAML parser reads the text again and reports them.
+    // If there are errors or warnings, return `None`. The full YAML parser then reads the text
+    // again and reports them.
     scratch.found.is_empty().then_some(Document { root, is_plain: true })
 }
 
@@ -376,7 +377,8 @@ impl<'a> Builder<'a> {
     }
 
     fn syntax(&mut self, text: &str, span: Span, info: &str) -> Result<(), Stop> {
-        // The parser has its own depth limit, which it may reach while it looks ahead.
+        // The YAML library has its own depth limit. Because it reads ahead, it can reach that limit
+        // before this module's limit is checked.
         self.sink.add(match info.contains("recursion limit") {
             true => Diagnostic::error(span, too_deep()),
             false => syntax_errors::syntax(text, span, info),

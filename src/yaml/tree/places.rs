@@ -5,8 +5,8 @@ use std::cell::Cell;
 
 use crate::diag::Span;
 
-/// The byte positions of characters and lines. Only one in [`STRIDE`] characters is stored, so that
-/// the index stays small even for a text that consists of line breaks.
+/// The byte positions of characters and lines. The index stores one position for every [`STRIDE`]
+/// characters. An index of lines would be huge for a text that consists of line breaks.
 pub(crate) struct Places {
     marks: Vec<Mark>,
     /// The last requested character. The next request is usually for a character shortly after it.

@@ -3,10 +3,10 @@
 //!
 //! Each line is an entry of a map or an item of a list. Its value is a word, a quoted text on the
 //! same line, or a map of words in braces. There are no comments, no empty lines and only ASCII
-//! characters. Most generated files look like this. The YAML parser needs 150 instructions for each
-//! byte, which would be most of the agent's startup time. The YAML parser still reads all other
-//! texts, including those with mistakes. Both parsers return the same tree with the same positions.
-//! A test compares them.
+//! characters. Most generated files look like this. The YAML parser needs about 150 CPU
+//! instructions for each byte, which would take most of the agent's startup time. The YAML parser
+//! still reads all other texts, including those with mistakes. Both parsers return the same tree
+//! with the same positions. A test compares them.
 
 use std::borrow::Cow;
 
@@ -68,7 +68,7 @@ enum Open {
 enum Wanted {
     /// The first entry of the document.
     Root,
-    /// The value of a key in this column, on the following lines.
+    /// The value of the previous line's key, which starts in this column.
     Below(usize),
     /// Another entry of an open list or map.
     More,

@@ -40,7 +40,8 @@ pub(crate) fn named(text: &str) -> Option<String> {
 /// Converts a parser error at `span`, with a better message if the cause is found.
 pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let plain = Diagnostic::error(span, format!("not valid YAML: {info}"));
-    // The parser looks ahead to the next line that is not empty.
+    // Search the last two non-empty lines, because the parser may notice a mistake only in the next
+    // non-empty line.
     let lines = lines(text, span.line);
     let looked = lines.iter().rev().filter(|line| !line.text.trim().is_empty()).take(2);
     let looked: Vec<&Line<'_>> = looked.collect();
@@ -181,7 +182,7 @@ fn colon(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     }
     let value = rest.trim_start().strip_prefix('=')?;
     let span = line.place(indent, line.text.len());
-    let found = Diagnostic::error(span, format!("`{key}` is set with `=`"));
+    let found = Diagnostic::error(span, format!("`{key}` is followed by `=`"));
     Some(found.with_help(format!("write a colon and a space: `{key}: {}`", brief(value.trim()))))
 }
 
@@ -233,7 +234,7 @@ mod tests {
             ),
             (
                 "content = x",
-                "5: `content` is set with `=`; write a colon and a space: `content: x`",
+                "5: `content` is followed by `=`; write a colon and a space: `content: x`",
             ),
             ("content: @@x", "5: a value cannot begin with `@`; put it in quotes: \"@@x\""),
             ("content: *x", "5: there is no anchor `x`; put it in quotes: \"*x\""),
