@@ -1,5 +1,5 @@
-//! `book build`, `book serve` and `book preprocess`. mdBook is compiled only with the feature
-//! `book`. Without that feature, this program asks cargo to build a copy of itself with the
+//! Implements `book build`, `book serve` and `book preprocess`. mdBook is compiled only with the
+//! feature `book`. Without that feature, this program asks cargo to build a copy of itself with the
 //! feature.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,8 +88,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether mdBook may safely empty this folder before it builds. The folder must be empty, or
-/// contain built pages and no git repository.
+/// Whether mdBook may safely empty this folder before it builds. That is safe if the folder is
+/// already empty, or if it contains an earlier build and no `.git`.
 fn replaceable(out: &Path) -> bool {
     let empty = fs::read_dir(out).map_or(true, |mut entries| entries.next().is_none());
     let has = |name: &str| out.join(name).exists();
@@ -98,8 +98,8 @@ fn replaceable(out: &Path) -> bool {
 
 /// Runs the same subcommand in a build of this program that includes mdBook.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
-    // Use the features of the whole workspace, as other builds do, so that its libraries are
-    // compiled only once.
+    // Build with `--workspace`, as all other builds do. Cargo then selects the same features for
+    // each library and does not compile it again.
     let mut cargo = paths::cargo();
     cargo.args(["build", "--quiet", "--workspace", "--bin", "xtask", "--features", "xtask/book"]);
     cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
@@ -130,7 +130,7 @@ fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(code.unwrap_or(Exit::FAILED)))
 }
 
-/// Finds recorded blocks that differ from their records on the built pages.
+/// Compares each block on the built pages with its recorded output, and lists the differences.
 fn unlike_record(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     let pages = library.pages()?;
@@ -206,8 +206,8 @@ fn plain(_library: &Library, _out: &Path) -> anyhow::Result<Vec<String>> {
     anyhow::bail!("this program was built without mdBook")
 }
 
-/// Builds the pages a second time with plain mdBook and the command in book.toml. Reports the files
-/// that differ.
+/// Builds the pages a second time as `mdbook build` would, with the preprocessor command in
+/// book.toml. Reports the files that differ.
 #[cfg(feature = "book")]
 fn plain(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     use mdbook_driver::MDBook;
@@ -254,7 +254,7 @@ fn protocol() -> anyhow::Result<()> {
 
 #[cfg(feature = "book")]
 mod with_mdbook {
-    //! The preprocessor, which inserts the rendered pages.
+    //! The mdBook preprocessor, which replaces each chapter's text with its rendered page.
 
     use std::collections::BTreeMap;
 

@@ -102,7 +102,7 @@ impl Library {
         text.replace("cargo xtask book", &format!("cargo xtask book --book {folder}"))
     }
 
-    /// The report of a difference in this book.
+    /// Formats a difference for the terminal, and adds `--book` to its suggested command if needed.
     pub(crate) fn report(&self, drift: &Drift) -> String {
         Drift { next: self.hint(&drift.next), ..drift.clone() }.report()
     }
@@ -290,8 +290,8 @@ fn head(root: &Path) -> Option<String> {
     found.map(str::to_owned)
 }
 
-/// The name of a page, from its path below `src`. A page that starts with an example's README has
-/// the example's name, so that both share one record.
+/// The name of a page, from its path below `src`. If the page starts by including an example's
+/// README, it gets the example's name. The page and the example then share one record.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches; this refreshes text that only a
-        /// wildcard covers
+        /// Record all output again, even if it still matches; this also updates the output behind
+        /// wildcards
         #[arg(long)]
         fresh: bool,
     },
@@ -82,7 +82,7 @@ enum Verb {
     },
     /// Run as an mdBook preprocessor on standard input and output
     Preprocess {
-        /// With `supports RENDERER`, only check the renderer: exit with 0 if it is supported
+        /// Pass `supports RENDERER` to exit with 0 if that mdBook renderer is supported
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },

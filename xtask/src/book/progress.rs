@@ -16,7 +16,8 @@ pub(super) struct Progress {
     thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
-/// The step to show and its number of parts, or 0 if it has none.
+/// A build step to show. `total` is the number of items that it processes, or 0 if it does not
+/// count items.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     what: &'static str,
@@ -25,7 +26,7 @@ struct Step {
 }
 
 impl Progress {
-    /// Begins a step with this number of parts, or 0 if it has none.
+    /// Begins a step that processes `total` items. Pass 0 if the step does not count items.
     pub(super) fn begin(what: &'static str, total: usize) -> Progress {
         let terminal = std::io::stderr().is_terminal();
         Progress::on(std::io::stderr(), Step { what, total, terminal }, EVERY)
@@ -53,7 +54,7 @@ impl Progress {
         Progress { done, thread: Some((sender, std::thread::spawn(show))) }
     }
 
-    /// Counts one more finished part.
+    /// Counts one more finished item.
     pub(super) fn step(&self) {
         self.done.fetch_add(1, Ordering::Relaxed);
     }

@@ -41,7 +41,7 @@ pub(crate) struct Stamp {
     /// SHA-256 of the programs in the nodes.
     #[serde(default)]
     pub(crate) digests: BTreeMap<String, String>,
-    /// Key of the nodes' image.
+    /// The digest of the inputs that the nodes' image was built from.
     #[serde(default)]
     pub(crate) image: String,
     /// The faults that the machine could inject, each with the method that it used.
@@ -64,7 +64,7 @@ const PROGRAMS: [(&str, &str, &str); 3] = [
     ("busybox", "/proc/self/exe", "busybox | head -n 1"),
 ];
 
-/// The first word that looks like a version, without its `v`.
+/// The first word that looks like a version number, without a leading `v`.
 fn version_in(lines: &[String]) -> Option<String> {
     let mut words = lines.first()?.split_whitespace().map(|word| word.trim_start_matches('v'));
     words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).map(str::to_owned)
@@ -110,7 +110,7 @@ pub(crate) fn begin(library: &Library) -> Stamp {
     stamp
 }
 
-/// Completes the stamp with the chapters that ran, and writes it.
+/// Adds the results of the chapters to the stamp, and writes the provenance file.
 pub(crate) fn finish<'a>(
     library: &Library,
     mut stamp: Stamp,

@@ -122,7 +122,8 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and the clusters that killed commands left behind
     Gc {
-        /// Remove leftovers of commands from another machine only if they are at least this old
+        /// Minimum age for removing a cluster whose creating command cannot be checked, such as a
+        /// command on another machine
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -187,7 +188,8 @@ impl Shape {
         self.of_image(cluster, (&image.tag, &image.key))
     }
 
-    /// Describes the requested cluster, based on these settings and an image's tag and key.
+    /// Builds the settings of the requested cluster. `tag` and `key` (a digest of the image's
+    /// inputs) identify the nodes' image.
     fn of_image(&self, cluster: &str, (tag, key): (&str, &str)) -> Wanted {
         Wanted {
             cluster: cluster.to_owned(),
@@ -252,7 +254,7 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    /// Takes the numbers of nodes and voters from the named example.
+    /// With `--example`, sets the numbers of nodes and voters to the values in that example.
     ///
     /// # Errors
     /// There is no such example.
@@ -264,7 +266,8 @@ impl Up {
         Ok(())
     }
 
-    /// Describes the requested cluster using the arguments of `up` and an image's tag and key.
+    /// Builds the settings of the requested cluster from the arguments of `up`. `image` is the tag
+    /// of the nodes' image and the digest of its inputs.
     pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
         let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
         let example = self.described.as_ref().map(|example| example.agent);
@@ -389,7 +392,7 @@ pub(crate) enum CutVerb {
         #[command(flatten)]
         lasting: Lasting,
     },
-    /// Delay the answers that a node receives from other nodes
+    /// Add latency between a node and the other nodes
     Delay {
         /// The nodes (comma-separated) and the delay, such as `h2 50ms`
         #[arg(value_name = "H", required = true)]
@@ -401,7 +404,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Delay only answers from these nodes
+        /// Add latency only to the traffic with these nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]

@@ -1,6 +1,6 @@
-//! Chooses the engine that runs the nodes: a container engine, or plain processes. Unless
-//! `--engine` selects one, an existing cluster keeps its engine, and a new cluster uses containers
-//! if possible.
+//! Chooses the engine that runs the nodes: a container engine, or plain processes. `--engine`
+//! forces the choice. By default, an existing cluster keeps its engine, and a new cluster uses
+//! containers if possible.
 
 use clap::ValueEnum;
 
@@ -31,8 +31,8 @@ enum Pick {
     Nothing,
 }
 
-/// Chooses an engine. `has` is true if the cluster consists of plain processes, `answers` if the
-/// container engine answers, and `makes` if the command creates a cluster.
+/// Chooses an engine. `has` is true if the cluster already exists as plain processes. `answers` is
+/// true if the container engine responds. `makes` is true if the command creates a cluster.
 fn pick(choice: Choice, has: bool, answers: bool, makes: bool) -> Pick {
     match choice {
         Choice::Docker if answers => Pick::Engine,
@@ -84,7 +84,7 @@ pub(super) fn warn() {
 /// All available engines, for a command on all clusters.
 ///
 /// # Errors
-/// No container engine answers, and the local engine has no clusters or images.
+/// No container engine answers, and no clusters or images exist for plain processes.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

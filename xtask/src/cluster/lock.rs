@@ -90,8 +90,9 @@ pub(crate) fn lock(cluster: &str) -> anyhow::Result<Lock> {
     Ok(Lock { _file: file })
 }
 
-/// Waits until this process may choose the addresses of a cluster. Ports are taken only when the
-/// nodes start, so two processes that choose at the same time would find the same ports free.
+/// Waits for the lock that a process must hold while it chooses a cluster's subnet and ports. The
+/// ports are bound only when the nodes start, so without this lock two processes could choose the
+/// same free ports.
 ///
 /// # Errors
 /// The lock file cannot be created.

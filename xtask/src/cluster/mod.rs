@@ -344,7 +344,8 @@ async fn plan(engine: &Engine, global: &Global, up: &Up, ui: &Ui) -> anyhow::Res
     let (wanted, first) = match planned {
         Planned::Known(image) => (up.wanted(&global.name, (&image.tag, &image.key)), Vec::new()),
         Planned::Unknown(mut steps) => {
-            // If nodes exist, only a build can show whether their image is up to date.
+            // The new image is not built yet, so the plan cannot tell whether existing nodes are up
+            // to date.
             let ours = listed.of(&global.name);
             let there = ours
                 .nodes()

@@ -41,7 +41,8 @@ pub(crate) struct Attribute {
     pub(crate) value: Option<String>,
 }
 
-/// Parses the attributes in the info string of a fence. Returns `None` if the string has no braces.
+/// Parses the attributes in a code block's info string (the text after the opening backticks).
+/// Returns `None` if the string has no braces.
 pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<Problem>> {
     let Some(open) = info.find('{') else { return Ok(None) };
     let one = |message: &str| vec![Problem::new(at.clone(), message)];

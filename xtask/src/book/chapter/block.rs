@@ -79,12 +79,12 @@ pub(crate) enum Action {
         /// Text under the picture.
         caption: String,
     },
-    /// Draws a timeline: when each resource of the nodes reached its state.
+    /// Draws a timeline that shows when each resource on the nodes reached its current state.
     Timeline {
         /// Text under the picture.
         caption: String,
     },
-    /// Shows a table or picture that the agent generates.
+    /// Shows a table of schema fields or a picture of a graph. The agent generates both.
     Made {
         /// The table or picture.
         made: Made,
@@ -102,9 +102,10 @@ pub(crate) enum Action {
 pub(crate) struct Console {
     /// The commands in order.
     pub(crate) steps: Vec<Step>,
-    /// Whether the commands run once, or start or stop a background command.
+    /// Whether the block runs its commands to completion, starts a background command, or stops
+    /// one.
     pub(crate) mode: Mode,
-    /// Repeat the commands for up to this time until the output matches.
+    /// If set, the command is retried until its output matches or this time has passed.
     pub(crate) eventually: Option<Duration>,
     /// Time between repetitions.
     pub(crate) every: Duration,
@@ -164,7 +165,7 @@ pub(crate) enum Stderr {
     Drop,
 }
 
-/// The line above standard error, in blocks that show the two streams separately.
+/// The heading line that separates standard error from standard output in a `stderr=split` block.
 pub(crate) const SECOND: &str = "stderr:";
 
 /// One command with its expected output.
@@ -183,7 +184,7 @@ pub(crate) struct Step {
     pub(crate) exit: Option<i64>,
 }
 
-/// A file that is shown.
+/// A file of the repository that a block displays on the page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shown {
     /// Path from the repository's root.

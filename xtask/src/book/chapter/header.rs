@@ -9,7 +9,8 @@ use crate::project::CHAPTER_HEADER;
 /// The keys of a header.
 pub(crate) const KEYS: [&str; 9] =
     ["language", "nodes", "voters", "agent", "cluster", "isolation", "needs", "timeout", "title"];
-/// The version of the syntax of headers and fences. Adding a keyword does not need a new version.
+/// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
+/// need a new version.
 pub(crate) const LANGUAGE: u8 = 1;
 /// The values of `agent`.
 const AGENTS: [(&str, Agents); 3] =
@@ -29,7 +30,7 @@ pub(crate) enum Agents {
 }
 
 impl Agents {
-    /// The matching agent setting for the nodes.
+    /// Converts this header value to the `Agent` setting that the nodes are created with.
     pub(crate) fn of_node(self) -> Agent {
         match self {
             Agents::Running => Agent::Running,
@@ -44,7 +45,8 @@ impl Agents {
 pub(crate) enum Making {
     /// The runner creates the cluster before the first block.
     Fresh,
-    /// The chapter's own `host` blocks create the cluster. The runner only removes it.
+    /// The chapter creates the cluster itself, with `cargo xtask` commands in its `host` blocks.
+    /// The runner only removes it.
     Page,
     /// There is no cluster: the chapter has nothing to run.
     Nothing,

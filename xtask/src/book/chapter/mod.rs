@@ -129,7 +129,7 @@ fn line_of(starts: &[usize], offset: usize) -> usize {
     starts.partition_point(|start| *start <= offset).saturating_sub(1)
 }
 
-/// Reads one fence. Returns `None` if the fence has no attributes.
+/// Parses one code block. Returns `None` if the block has no attributes.
 fn block(
     source: &Source,
     info: &str,
@@ -161,7 +161,7 @@ fn block(
         .map(Some)
 }
 
-/// Parses a fence and collects every mistake in it.
+/// Parses a code block and collects every mistake in it.
 struct Reader<'a> {
     source: &'a Source,
     at: &'a At,
@@ -206,7 +206,7 @@ impl Reader<'_> {
             let foreign = console.steps.iter().any(|s| !s.command.starts_with("cargo xtask "));
             if foreign || console.mode != Mode::Run {
                 self.wrong(
-                    "a host block may run only `cargo xtask ...` commands that end by themselves",
+                    "a host block may run only `cargo xtask ...`, and cannot use `bg` or `stop`",
                 );
             }
             if console.stderr != Stderr::Join || console.terminal.is_some() {
@@ -327,7 +327,8 @@ impl Reader<'_> {
         Action::File(Shown { path, to, lines })
     }
 
-    /// The table or picture that the agent generates, if the block shows one.
+    /// Reads the attributes `schema` and `graph`, which request a table or a picture from the
+    /// agent.
     fn made(&mut self) -> Option<Made> {
         match (self.text("schema"), self.text("graph")) {
             (Some(_), Some(_)) => {
@@ -378,17 +379,15 @@ impl Reader<'_> {
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
         let stderr = self.choice("stderr", &streams, Stderr::Join);
         if eventually.is_some() && exit == Some(None) {
-            self.wrong("`eventually` with `exit=any` would match at once");
+            self.wrong("`eventually` with `exit=any` would match at once; remove one of them");
         }
         let capture = self.capture();
         let terminal = self.terminal();
         if terminal.is_some() && mode != Mode::Run {
-            self.wrong("`tty` works only for commands that end by themselves");
+            self.wrong("`tty` cannot be combined with `bg` or `stop`");
         }
         if stderr != Stderr::Join && (terminal.is_some() || mode != Mode::Run) {
-            self.wrong(
-                "`stderr` works only for commands that end by themselves, and not with `tty`",
-            );
+            self.wrong("`stderr` cannot be combined with `bg`, `stop` or `tty`");
         }
         let steps = self.steps(&mode, exit.unwrap_or(Some(0)));
         if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
@@ -455,7 +454,8 @@ impl Reader<'_> {
         Some(number)
     }
 
-    /// Splits the body at its `$ ` lines. `exit` applies to the last command.
+    /// Splits the block's body into commands. Each line that begins with `$ ` starts a new command.
+    /// `exit` is the expected exit code of the last command.
     fn steps(&mut self, mode: &Mode, exit: Option<i64>) -> Vec<Step> {
         let mut steps: Vec<Step> = Vec::new();
         let body = self.body().to_vec();
@@ -514,7 +514,7 @@ fn range(text: &str) -> Option<(usize, usize)> {
     (first >= 1 && first <= last).then_some((first, last))
 }
 
-/// SHA-256 of lines, each with a newline, in hex.
+/// The SHA-256 of these lines in hex. A newline is appended to each line before hashing.
 pub(crate) fn digest(lines: &[String]) -> String {
     sum(lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect::<String>().as_bytes())
 }

@@ -73,7 +73,7 @@ fn append(
     Ok(())
 }
 
-/// The path in a line that contains only an include.
+/// Returns `PATH` if the line consists only of `{{#include PATH}}`.
 fn included(line: &str) -> Option<&str> {
     line.strip_prefix("{{#include ")?.strip_suffix("}}").map(str::trim)
 }

@@ -97,8 +97,8 @@ fn every_mistake_is_reported_with_its_line() {
             block("host id=a stderr=drop", "$ cargo xtask x"),
             "`stderr` and `tty` work only for commands",
         ),
-        (block("node=h1 id=a stderr=split tty=80x24", "$ ls"), "by themselves, and not with `tty`"),
-        (block("node=h1 id=a bg=x stderr=split", "$ ls"), "by themselves, and not with `tty`"),
+        (block("node=h1 id=a stderr=split tty=80x24", "$ ls"), "with `bg`, `stop` or `tty`"),
+        (block("node=h1 id=a bg=x stderr=split", "$ ls"), "with `bg`, `stop` or `tty`"),
         (block("node=h1 id=a caption=x", "$ ls"), "`caption` has no meaning in this block"),
         (block("norun", "$ ls"), "`norun` needs `reason="),
         ("```console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
@@ -170,7 +170,7 @@ fn reference_page_has_every_word_of_the_language() {
         let forms = [format!("`{word}`"), format!("`{word}=")];
         named.iter().any(|cell| forms.iter().any(|form| cell.contains(form)))
     };
-    // `reason` is documented in the row of `norun`.
+    // Skip `reason`: the book's attribute table describes it in the row for `norun`.
     let words = attributes::KNOWN.iter().filter(|word| **word != "reason");
     for word in words.chain(&header::KEYS) {
         assert!(has(word), "`{word}` has no row");

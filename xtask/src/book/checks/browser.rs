@@ -37,7 +37,8 @@ const VIEWS: [View; 4] = [
 ];
 /// The script that inspects a page.
 const LOOK: &str = include_str!("look.js");
-/// Maximum height of a screenshot. The rest of a longer page would show nothing new.
+/// Maximum height of a screenshot. Longer pages are cut off, because their top part is enough to
+/// judge the layout.
 const LOWEST: u64 = 6_000;
 
 /// The result of the [`LOOK`] script.
@@ -104,8 +105,8 @@ pub(crate) fn check(
     Ok(wrong)
 }
 
-/// Searches the book for a word that occurs only in recorded output. Returns a description of the
-/// test for the summary line.
+/// Tests the book's search function with a word that occurs only in recorded output. Returns a
+/// description of the test for the summary line.
 fn search(
     tab: &mut Tab,
     library: &Library,
@@ -143,8 +144,8 @@ fn search(
     Ok(format!("a search for `{word}`, which occurs only in output, finds {name}"))
 }
 
-/// A word that occurs in one recorded output but in no chapter's text, because a wildcard covers it
-/// there.
+/// Finds a word that occurs in one recorded output but not in the Markdown of any chapter. Such
+/// words exist where the chapter has a wildcard in place of the real output.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));
@@ -187,7 +188,7 @@ fn faults(looks: &Looks, events: &[Value], base: &str) -> Vec<String> {
     wide.chain(said).chain(asked.map(|url| format!("the page requests {url}"))).collect()
 }
 
-/// The text that an event writes to the console.
+/// The console message in a browser event, if the event has one.
 fn said(event: &Value) -> Option<String> {
     let what = &event["params"];
     match event["method"].as_str()? {
@@ -213,7 +214,8 @@ fn said(event: &Value) -> Option<String> {
     }
 }
 
-/// The address that an event requests, if it is outside the folder and not part of the page itself.
+/// Returns the URL if this browser event is a request for something outside the book's folder.
+/// Inline URLs such as `data:` do not count.
 fn asked(event: &Value, base: &str) -> Option<String> {
     let url = match event["method"].as_str()? {
         "Network.requestWillBeSent" => event["params"]["request"]["url"].as_str()?,

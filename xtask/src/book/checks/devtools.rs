@@ -1,6 +1,6 @@
-//! Drives one tab of a headless Chromium over its debugging protocol: two pipes of JSON messages,
-//! each with a zero byte at its end. The browser cannot reach other machines, because it cannot
-//! resolve any name.
+//! Controls one tab of a headless Chromium through its debugging protocol. The protocol sends JSON
+//! messages over two pipes, and ends each message with a zero byte. The browser cannot reach other
+//! machines, because it cannot resolve any name.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;

@@ -31,11 +31,12 @@ impl Programs {
         [(TOOLKIT, &self.toolkit), (AGENT, &self.agent)]
     }
 
-    /// The subcommands that occur in commands, each with its parent commands.
+    /// Lists the subcommands that these command lines use, including their parent commands.
     fn named<'a>(&self, commands: impl Iterator<Item = &'a str>) -> Vec<Named<'_>> {
         let parts = commands.flat_map(|command| command.split(['|', '&', ';', '(', '\n']));
         let verbs = |part: &str| {
-            // Variables or another command can precede the program, as in `cluster exec`.
+            // The program name is not always the first word. It can follow variable assignments, or
+            // a wrapper such as `cluster exec`.
             let part = format!(" {part}");
             let after = |name: &str| {
                 let rest = part.split_once(&format!(" {name}")).map(|(_, rest)| rest.to_owned());
@@ -48,8 +49,8 @@ impl Programs {
         parts.flat_map(verbs).collect()
     }
 
-    /// Returns the mistake in a text in backticks, if the text is about our programs. `named` are
-    /// the subcommands that the page mentions.
+    /// Checks one inline code span that refers to the agent or the toolkit. Returns the error
+    /// message if the span is wrong. `named` are the subcommands that the page mentions.
     fn judge(&self, code: &str, named: &[Named<'_>]) -> Option<String> {
         for (name, program) in self.each() {
             let Some(rest) = code.strip_prefix(name).filter(|rest| starts(rest)) else { continue };
@@ -96,7 +97,8 @@ impl Programs {
     }
 }
 
-/// Returns the full command if `code` is only the last word of a command on the page.
+/// Returns the full command if `code` is a bare subcommand name, and the page uses that subcommand
+/// elsewhere.
 fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     let verb = |one: &&Named<'_>| {
         let above = one.command.strip_suffix(code).unwrap_or_default();
@@ -127,7 +129,7 @@ pub(crate) fn check(chapter: &Chapter, programs: &Programs) -> Vec<Problem> {
     codes.iter().filter_map(wrong).collect()
 }
 
-/// The texts in backticks outside fences, with their places.
+/// All inline code spans in the chapter's prose, each with its file and line.
 fn codes(chapter: &Chapter) -> Vec<(At, String)> {
     let text: String = chapter.source.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
     let mut codes = Vec::new();
@@ -246,7 +248,8 @@ mod tests {
         ] {
             assert_eq!(seen(text), Vec::<String>::new(), "{text}");
         }
-        // Only unrelated commands have the flag, as if it had been renamed in the intended command.
+        // The flag exists, but not in any command on the page. The same happens after a flag is
+        // renamed in just one command.
         let ends =
             "--no-wait, but no command on this page has this flag; write it with its command";
         for text in
@@ -272,7 +275,7 @@ mod tests {
     }
 
     /// Renames each subcommand and flag that the book's text mentions, one at a time. Checks that
-    /// each rename is reported, and returns their number.
+    /// each rename is reported. Returns the number of renames.
     fn each_renamed(name: &str, program: &Verbs, with: &dyn Fn(Verbs) -> Programs) -> usize {
         let pages = Library::own().pages().expect("the book is read");
         let codes = pages.iter().flat_map(|page| codes(&page.chapter));

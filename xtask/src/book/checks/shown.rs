@@ -11,10 +11,11 @@ use crate::book::chapter::block::{Action, Block, Chapter, Shown};
 use crate::book::output::generated::Made;
 use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 
-/// A wildcard that a page must not show in place of the real output.
+/// The wildcard of expected output. A built page must show the recorded text in its place.
 const WILDCARD: &str = "[..]";
 
-/// The text of a block and its heading line, either expected or found on a page.
+/// The text and the heading of a block. This type holds both the expected version and the version
+/// found on a page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
     /// The anchor. `None` for files and hidden blocks.
@@ -131,12 +132,13 @@ fn folded(block: &Block, files: &BTreeMap<String, FileRecord>) -> Option<Text> {
     (text != whole).then(|| Text { id: None, place: shown.path.clone(), text: whole })
 }
 
-/// A command as a page shows it. `None` for a block that only stops a command.
+/// Formats a command as it appears on a page. `None` for a block that only stops a background
+/// command.
 fn command(command: &str) -> Option<String> {
     (!command.is_empty()).then(|| format!("$ {}", command.replace('\n', "\n> ")))
 }
 
-/// The lines of a file that a page shows, and the text that describes them.
+/// Returns the heading and the text that a page must show for a file or an excerpt of it.
 fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
     let total = file.lines.len();
     let Some((first, last)) = shown.lines else {
@@ -232,7 +234,7 @@ mod tests {
         library.pages().expect("the book is read").into_iter().map(one).collect()
     }
 
-    /// The differences that are reported if the page has this HTML.
+    /// Runs the check on this HTML in place of the real page, and returns the differences.
     fn reported((chapter, record, files, _): &Built, html: &str) -> Vec<String> {
         differing(chapter, record, files, html)
     }

@@ -120,8 +120,8 @@ impl Verbs {
         self.flags.contains_key(flag) || self.below.values().any(|verbs| verbs.anywhere(flag))
     }
 
-    /// The program and the subcommands that `words` name, from the outermost to the innermost, each
-    /// with the full command so far.
+    /// Lists the program and each subcommand in `words`. For `cluster size`, the result is
+    /// `quorate`, `quorate cluster` and `quorate cluster size`.
     pub(crate) fn named(&self, program: &str, words: &str) -> Vec<Named<'_>> {
         let mut path = vec![Named { command: program.to_owned(), verbs: self }];
         for word in words.split_whitespace() {
@@ -140,7 +140,8 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// The parent commands of `verb`, if it has a subcommand or flag `next`.
+    /// Finds a subcommand named `verb` that accepts `next` as a subcommand or flag. Returns the
+    /// names of its parent commands.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

@@ -1,5 +1,5 @@
-//! Terminal colours: keeps them in records, removes them from text, and converts them to HTML that
-//! readers can select as text.
+//! Handles ANSI colour codes in terminal output. Records keep the codes, and plain text omits them.
+//! Pages show them as styled HTML, so that readers can still select the text.
 
 use super::topology::escape;
 
@@ -26,7 +26,7 @@ const CLASSES: [(u8, &str); 19] = [
     (96, "cyan"),
 ];
 
-/// A part of a line: text, or the numbers of an escape sequence that changes colours.
+/// A part of a line: either plain text, or the parameters of an ANSI colour sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece<'a> {
     Text(&'a str),

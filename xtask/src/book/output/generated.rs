@@ -13,10 +13,11 @@ const COMMON: [&str; 6] = ["name", "meta", "hosts", "export", "hidden", "recv"];
 /// A table or picture that the agent generates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Made {
-    /// A table of the fields in a part of the schema: a definition, or `resource` for the fields
-    /// that all kinds share.
+    /// A table of the fields of one definition in the JSON Schema. The string is the definition's
+    /// name, or `resource` for the fields that all resource kinds share.
     Fields(String),
-    /// The picture of a graph file in the node, or of the graph that its agent runs (`running`).
+    /// A picture of a graph. The string is the path of a graph file in the node, or `running` for
+    /// the agent's current graph.
     Graph(String),
 }
 
@@ -30,7 +31,8 @@ impl Made {
         }
     }
 
-    /// The lines for the record, or an error that explains why there are none.
+    /// Converts the command's output to the lines that are recorded. Fails if the output does not
+    /// contain the table or picture.
     pub(crate) fn lines(&self, output: Vec<String>) -> Result<Vec<String>, String> {
         match self {
             Made::Fields(part) => fields(part, &output.join("\n")),

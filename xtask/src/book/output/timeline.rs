@@ -16,9 +16,9 @@ const NAMES: f64 = 32.0;
 /// Height of a lane.
 const LANE: f64 = 34.0;
 
-/// Describes the status of each node and the changes to the cluster as lines for the record. The
-/// times in `events` are Unix times in milliseconds. The returned times are milliseconds since the
-/// earliest entry.
+/// Converts the nodes' resource states and the `host` blocks in `events` to the text lines that are
+/// recorded for a timeline. The times in `events` are Unix times in milliseconds. The returned
+/// times are milliseconds since the earliest entry.
 pub(crate) fn describe(
     statuses: &[(String, Option<Value>)],
     events: &[(u64, String)],

@@ -50,9 +50,9 @@ impl State {
     }
 }
 
-/// Describes the status of each node as lines for the record: one line for each node, one for each
-/// pair of nodes that cannot reach each other, and one for the leader. The status is missing if a
-/// node does not run, and null if it runs no agent.
+/// Converts the nodes' statuses to the text lines that are recorded. There is one line for each
+/// node, one for each pair of nodes that cannot reach each other, and one for the leader. A status
+/// is `None` if the node does not run, and null if it runs no agent.
 pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     let mut roles: BTreeMap<&str, &str> = BTreeMap::new();
     let mut leader = None;
@@ -84,8 +84,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     lines
 }
 
-/// Pairs of running nodes that report each other's member as unreachable. A node that reaches no
-/// member at all is skipped, because its own etcd is not running.
+/// Pairs of running nodes that report each other as unreachable. A node that reaches no member at
+/// all is skipped, because its own etcd is not running.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();
@@ -115,7 +115,8 @@ pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     plain(one) == plain(other)
 }
 
-/// Whether a record still matches the cluster. Older records show a node without an agent as down.
+/// Whether a record still matches the cluster. A running node without an agent also matches `down`,
+/// because older records did not distinguish the two states.
 pub(crate) fn fits(then: &[String], now: &[String]) -> bool {
     let older = |line: &String| match line.strip_suffix(State::NoAgent.word()) {
         Some(node) => format!("{node}{}", State::Down.word()),

@@ -4,15 +4,15 @@
 
 /// The width of the terminals on which help texts are recorded.
 const TERMINAL: usize = 80;
-/// The longest row of a table that fits on a desktop screen, in characters.
+/// The maximum width of a table row that fits on a desktop screen, in characters.
 const ROW: usize = 90;
-/// If a text starts to the right of this column, its wrapped lines are not aligned with it. They
-/// begin at the start of the line.
+/// The maximum hanging indent, in characters. Text that starts further right wraps to the left
+/// margin instead.
 const DEEPEST: usize = 60;
-/// If a text starts to the right of this column, a phone has no room to show it at that position.
+/// The maximum hanging indent that fits on a phone's screen, in characters.
 const NEAR: usize = 18;
 
-/// The HTML of all lines. `inline` converts the text of a part of a line.
+/// Renders the lines as HTML. `inline` converts each piece of a line to HTML.
 pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String) -> String {
     let mut html = String::new();
     let mut rest = lines;
@@ -61,14 +61,15 @@ pub(super) fn is_help(command: &str) -> bool {
     command.split_whitespace().last().is_some_and(|word| ["-h", "--help"].contains(&word))
 }
 
-/// Whether `next` continues a wrapped `line` of a help text. It does if its first word did not fit
-/// on `line` and its indentation matches. The wrapped text begins in the line `first`, at offset
-/// `start`.
+/// Whether `next` is the continuation of `line` in a wrapped help text. This is assumed if the
+/// indentation matches and the first word of `next` would not have fitted on `line`. The wrapped
+/// text begins in the line `first`, at offset `start`.
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
-    // A wrapped example continues at the indentation of its first line. A new entry has the same
-    // indentation, but it has two columns or starts with the same program name.
+    // In a list of example commands, continuation lines and new entries have the same indentation.
+    // Treat `next` as a new entry if it has two columns, or if it starts with the same program name
+    // as `first`.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

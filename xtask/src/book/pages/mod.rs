@@ -111,7 +111,8 @@ mod tests {
         assert_eq!(links::check(&pages, &files), Vec::<String>::new());
         let links: usize = pages.values().map(|html| html.matches("<a href=").count()).sum();
         assert!(links >= 15, "{links} links");
-        // A broken link is reported on any page, so one page is enough.
+        // Add a broken link, and expect it to be reported. All pages get the same check, so testing
+        // one page is enough.
         let page = pages.values_mut().next_back().expect("a page");
         page.push_str(&outline("[x](introduction.md#not-there)"));
         assert_eq!(links::check(&pages, &files).len(), 1);

@@ -24,7 +24,8 @@ pub(crate) struct Edit {
     pub(crate) lines: Vec<String>,
 }
 
-/// The edits that make a chapter expect the output of a run. `seen` is indexed by block position.
+/// Computes the edits that replace a chapter's expected output with the output of this run. `seen`
+/// is indexed by block position.
 pub(crate) fn edits(chapter: &Chapter, seen: &BTreeMap<usize, Seen>) -> Vec<Edit> {
     let mut edits = Vec::new();
     for (index, block) in chapter.blocks.iter().enumerate() {
@@ -87,8 +88,8 @@ pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
     lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
 }
 
-/// The records of a chapter after a run. A block keeps its old record if it was not run or if the
-/// record still matches.
+/// The records of a chapter after a run. A block keeps its old record if the block was not run, or
+/// if that record still matches.
 pub(crate) fn record(
     chapter: &Chapter,
     seen: &BTreeMap<usize, Seen>,
@@ -120,8 +121,8 @@ pub(crate) fn record(
     ChapterRecord { blocks, chapter, fences, files, schema: SCHEMA }
 }
 
-/// The digests of the code blocks that are already recorded, have just run, or need no run. All
-/// other code blocks are reported as differences until the chapter runs.
+/// The digests of the code blocks to store in the record. A new or edited block that must run is
+/// left out until it has run, so it is still reported as a difference.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {
@@ -146,7 +147,7 @@ fn runs(block: &Block) -> bool {
     }
 }
 
-/// Whether a record belongs to exactly this fence and still matches it.
+/// Whether a record was made for the current text of this block, and still matches the block.
 fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {
         return false;

@@ -1,5 +1,5 @@
-//! Remembers which chapters passed, so that they are not run again while their text, files, rules,
-//! programs and runner are unchanged. Without the cache file, all chapters run.
+//! Caches which chapters passed. Such a chapter is skipped until its text, its files, the redaction
+//! rules, the programs or the runner change. Without the cache file, all chapters run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,8 +17,8 @@ const RUNNER: &str = "1";
 const FILE: &str = "cache.json";
 
 /// The environment variable that identifies the run of `cargo xtask test` that started a command.
-/// The examples are also chapters of the book. With this variable, the book does not repeat the
-/// examples that the same run has verified.
+/// The examples are also chapters of the book. With this variable, `book verify` skips the examples
+/// that already passed in the same test run.
 pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
 
 /// The results of chapters, by name.
@@ -44,14 +44,14 @@ pub(crate) struct Known {
 pub(crate) struct Around {
     /// The text of the redaction rules.
     pub(crate) rules: String,
-    /// The key of the nodes' image.
+    /// The digest of the inputs that the nodes' image was built from.
     pub(crate) image: String,
     /// Digest of the xtask binary, which `host` blocks run.
     pub(crate) toolkit: String,
 }
 
-/// The digest of everything that a chapter depends on. `inputs` are the digests of the files that
-/// its host blocks name, by path.
+/// The digest of everything that a chapter depends on. `inputs` maps each path that its `host`
+/// blocks use to the digest of that file.
 pub(crate) fn key(
     chapter: &Chapter,
     files: &BTreeMap<String, FileRecord>,

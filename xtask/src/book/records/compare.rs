@@ -30,7 +30,8 @@ pub(crate) struct Drift {
     pub(crate) at: At,
     /// The name of the block or file.
     pub(crate) label: String,
-    /// Text after the label: where the block ran, its exit code, its time, or the problem.
+    /// The details that are printed after the label, such as the node, the exit code and the
+    /// duration, or a description of the problem.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,
@@ -188,9 +189,9 @@ fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
 }
 
-/// Reports fences that were added, edited or removed since the recording, unless `reported` has a
-/// difference at the same line. Only this check covers the parts without a record of their own:
-/// hidden blocks, the node and path of a file, and text that is only shown.
+/// Reports code blocks that were added, edited or removed since the recording. Skips lines for
+/// which `reported` already has a difference. No other check notices an edit to a hidden block, to
+/// the destination of a file, or to a block that is only displayed.
 fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<Drift> {
     let then: Vec<&str> = record.fences.iter().map(String::as_str).collect();
     let now: Vec<&str> = chapter.fences.iter().map(|fence| fence.digest.as_str()).collect();
@@ -219,7 +220,7 @@ fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<
         }
         if old.len() > new.len() {
             let at = next.unwrap_or_else(|| chapter.source.at(usize::MAX));
-            let what = "that was recorded before this line is missing";
+            let what = "is missing: the record has another code block before this line";
             drifts.push(drift(at, "fence".to_owned(), what));
         }
     }

@@ -41,7 +41,7 @@ pub(crate) struct ChapterRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BlockRecord {
-    /// Digest of the fence that the record belongs to.
+    /// Digest of the block's Markdown text at the time of the recording.
     pub(crate) fence: String,
     /// The block's id.
     pub(crate) id: String,

@@ -245,7 +245,7 @@ fn forty_changes_are_reported_with_file_and_line() {
     let marked = regex::Regex::new(r"\[[A-Z]+[0-9]*\]").expect("an expression");
     let holds = |spot: &Spot<'_>| {
         marked.find(&spot.got()[spot.line]).is_some_and(|found| {
-            // The first bracket of the line belongs to the placeholder.
+            // Use only lines in which the first `[` starts the placeholder.
             spot.got()[spot.line].find('[') == Some(found.start())
         })
     };
@@ -271,8 +271,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     assert_eq!(reported.len(), CHANGES);
 }
 
-/// Ten more kinds of changes. Each function returns a description of its change, and panics if the
-/// change is not reported.
+/// Ten more kinds of changes. Each function makes one change and returns a description of it, and
+/// panics if the change is not reported.
 mod afterwards {
     use super::*;
     use crate::book::checks::links;
@@ -289,7 +289,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Spots of blocks that show at least `least` lines, all of them different.
+    /// Selects the first line of each output that has at least `least` lines and no duplicate
+    /// lines.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();
@@ -343,7 +344,8 @@ mod afterwards {
         format!("a capital {}", drift.at)
     }
 
-    /// Two different values that became equal, or two equal values that became different.
+    /// Changes the number of a placeholder, such as `[ID1]` to `[ID2]`. This simulates a run in
+    /// which two equal values became different, or two different values became equal.
     pub(crate) fn relation(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let numbered = regex::Regex::new(r"\[[A-Z]+1\]").expect("an expression");
         let has = |spot: &&Spot<'_>| numbered.is_match(&spot.got()[spot.line]);
@@ -381,7 +383,7 @@ mod afterwards {
         format!("records exchanged {}", drifts[0].at)
     }
 
-    /// A deleted fence.
+    /// A code block that was deleted from its chapter.
     pub(crate) fn deleted(clean: &[&Clean], dice: &mut Dice) -> String {
         let alone = |one: &&&Clean| {
             // Skip chapters with background commands. Deleting one of their blocks could make the
@@ -404,7 +406,8 @@ mod afterwards {
         format!("a fence deleted {}, {label}", found.at)
     }
 
-    /// A redaction rule that no longer finds its value, so that the value itself appears.
+    /// A redaction rule that no longer matches, so that the raw value appears instead of its
+    /// placeholder.
     pub(crate) fn loosened(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let timed = |spot: &&Spot<'_>| spot.got()[spot.line].starts_with("[TIME]");
         let spots: Vec<&Spot<'_>> = literal.iter().filter(timed).collect();

@@ -53,7 +53,8 @@ pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
         }
         let length = if own.starts_with(frame.mark) { frame.mark.len() } else { 1 };
         let (indent, (sign, rest)) = (&line[..line.len() - own.len()], own.split_at(length));
-        // Brackets make a character match only itself. The characters of a fence need no brackets.
+        // Write a single character as a character class, such as `[$]`, so that the regular
+        // expression matches it literally. Backticks and tildes need no escaping.
         let sign = if length == 1 { format!("[{sign}]") } else { sign.to_owned() };
         format!("{indent}{{{{re: {sign}}}}}{rest}")
     };

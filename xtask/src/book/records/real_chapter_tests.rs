@@ -29,7 +29,7 @@ impl Kept {
         Some((chapter, drifts))
     }
 
-    /// The lines of each fence.
+    /// The line range of each code block.
     fn fences(&self) -> Vec<RangeInclusive<usize>> {
         let lines = &self.chapter.source.lines;
         let open = |fence: &crate::book::chapter::block::Fence| {
@@ -56,7 +56,7 @@ fn kept() -> Vec<Kept> {
     library.pages().expect("the book is read").into_iter().map(one).collect()
 }
 
-/// The tests change only every 23rd fence of the book, because reading a chapter takes time.
+/// The tests change only every 23rd code block of the book, because reading a chapter takes time.
 const STEP: usize = 23;
 
 #[test]
@@ -70,7 +70,7 @@ fn edited_and_removed_blocks_are_reported_with_place() {
     for (one, index, lines) in fences.step_by(STEP) {
         let open = *lines.start();
         let at = one.chapter.source.at(open);
-        // Changing the language is the smallest edit, and it leaves every fence intact.
+        // Add one letter to the block's language name. This tiny edit keeps the Markdown valid.
         let edit = |source: &mut Source| source.lines[open].insert(3, 'x');
         if let Some((_, drifts)) = one.drifts_after(edit) {
             assert!(drifts.iter().any(|drift| drift.at == at), "{at}: an edit is not reported");
@@ -113,7 +113,7 @@ fn new_block_is_reported_and_new_prose_is_not() {
     }
 }
 
-/// A chapter whose fences have no records of their own.
+/// A chapter in which no code block has recorded output.
 const SILENT: &str = "```console {node=h1 hide}\n$ true\n```\n\n\
                       ```yaml {file=x.yaml node=h1 to=/x}\n```\n\nWords.\n\n```sh\nls\n```\n";
 

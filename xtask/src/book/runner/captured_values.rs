@@ -1,5 +1,6 @@
-//! Inserts captured values into later commands. The values are output of programs, so the shell
-//! must treat them as text: it must not run `$(reboot)` in a value.
+//! Inserts the values that `capture=` extracted into later commands. These values come from program
+//! output, so the shell must treat them as plain text. For example, it must not run a `$(reboot)`
+//! in a value.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,8 @@ fn plain(value: &str) -> bool {
     value.chars().all(fine)
 }
 
-/// Replaces names like `${NAME}` in a command with their values. A value with special characters
-/// becomes a variable of the shell.
+/// Replaces names like `${NAME}` in a command with their values. A value with special characters is
+/// passed through a shell variable.
 pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     let mut line = Line { before: String::new(), text: command.to_owned() };
     for (name, value) in values {
@@ -37,9 +38,10 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces `${NAME}` according to its quoting. Between single quotes, where a shell does not
-/// expand variables, it inserts `value`. In a here-document that is not expanded, it inserts `raw`.
-/// Elsewhere, it inserts `variable`.
+/// Replaces each `${NAME}` with text that suits its position in the command. Between single quotes,
+/// the replacement is the escaped `value`, because a shell does not expand variables there. In a
+/// here-document with a quoted delimiter, it is the unescaped `raw`. Elsewhere, it is the shell
+/// variable `variable`.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;

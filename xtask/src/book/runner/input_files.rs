@@ -52,8 +52,8 @@ fn named(chapter: &Chapter) -> BTreeSet<String> {
     read
 }
 
-/// Digests of the files and folders that the host blocks of a chapter name. Paths are relative to
-/// `root`.
+/// Digests of the files and folders that appear as arguments in a chapter's `host` blocks. Paths
+/// are relative to `root`.
 pub(crate) fn digests(chapter: &Chapter, root: &Path) -> BTreeMap<String, String> {
     let there = |path: String| {
         let mut digest = Sha256::new();

@@ -33,17 +33,17 @@ const HOME: &str = "/root";
 const KEEP: &str = "/tmp/.book";
 /// Time limit for the runner's own queries to a node.
 const ASK: Duration = Duration::from_secs(10);
-/// How long the cluster's state must stay unchanged before it is drawn. This must exceed the one
-/// second between the members' health checks.
+/// How long the cluster's state must stay unchanged before it is drawn. This must be longer than
+/// the interval of the members' health checks, which is one second.
 const SETTLED: Duration = Duration::from_secs(2);
 /// After this time, the runner draws the cluster even if it still changes.
 const UNSETTLED: Duration = Duration::from_secs(10);
-/// Time between two checks of a cluster that is to be drawn.
+/// Time between two status queries while the runner waits to draw a cluster.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
 /// The maximum share of redacted output. A block that prints mostly placeholders proves nothing.
 const MAX_REDACTED_PERCENT: usize = 40;
 
-/// The inputs of a run besides the chapter and the stage.
+/// The inputs of a run besides the chapter and its cluster.
 pub(crate) struct Run<'a> {
     /// Redaction rules.
     pub(crate) rules: &'a Rules,
@@ -69,7 +69,7 @@ pub(crate) struct Outcome {
     pub(crate) fired: BTreeSet<String>,
 }
 
-/// State that blocks pass on to later blocks, besides their changes to the nodes.
+/// The state that the runner carries from one block to the next.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Left {
     memory: Memory,
@@ -77,8 +77,8 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// The visible `host` blocks that have run, for timelines. Each has its start as Unix time in
-    /// milliseconds.
+    /// The visible `host` blocks that have run so far. Timelines show them as events. Each entry
+    /// has the block's start as Unix time in milliseconds.
     events: Vec<(u64, String)>,
 }
 
@@ -87,8 +87,8 @@ pub(crate) fn chapter(chapter: &Chapter, stage: &dyn Stage, run: &Run<'_>) -> Ou
     resume(chapter, stage, run, &mut Vec::new())
 }
 
-/// Continues a chapter after the blocks that `left` describes. `left` holds the state after each
-/// block that has run, and grows with each further block.
+/// Continues a chapter at the first block that has not run yet. `left` holds the runner's state
+/// after each earlier block. This function appends one entry for each further block.
 pub(crate) fn resume(
     chapter: &Chapter,
     stage: &dyn Stage,
@@ -188,7 +188,8 @@ impl Player<'_> {
                     if wrong_exit {
                         return Ok(());
                     }
-                    // Capture from unexpected lines too, because the author may accept them.
+                    // Capture the value even if the output differs from the chapter, because the
+                    // author may accept the new output.
                     if let Some(capture) = &console.capture {
                         let value = capture.of(&self.raw).ok_or_else(|| {
                             anyhow::anyhow!(
@@ -322,7 +323,8 @@ impl Player<'_> {
         let line = captured_values::line(command, &self.left.captured);
         let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
         self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
-        // The exit code goes into a pipe, so that the block that stops the command can wait for it.
+        // Write the exit code to a named pipe. The `stop` block reads that pipe, and so waits until
+        // the command has ended.
         let launch = format!(
             "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
              (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
@@ -391,7 +393,7 @@ impl Player<'_> {
     }
 
     /// The status of each agent on the block's nodes. It is null if a node runs no agent, and
-    /// missing if the node does not run.
+    /// `None` if the node does not run.
     fn statuses(&self, block: &Block) -> Vec<(String, Option<serde_json::Value>)> {
         let ask = |node: String| {
             let output = self.stage.exec(&node, STATUS, Duration::from_secs(10));
@@ -462,8 +464,9 @@ fn script(streams: Stderr, command: &str) -> String {
     match streams {
         Stderr::Join => plain,
         Stderr::Drop => format!("exec 2>/dev/null; {plain}"),
-        // The streams go through files, because their order would vary otherwise. The newline is
-        // for a command that ends in a here-document.
+        // Buffer stdout and stderr in files and print one after the other, so that the order of the
+        // lines is the same in each run. The newline before `)` is needed if the command ends with
+        // a here-document.
         Stderr::Split => format!(
             "t=$(mktemp -d); ( {plain}\n) >$t/1 2>$t/2; code=$?; awk 1 $t/1; \
              if [ -s $t/2 ]; then echo {SECOND}; cat $t/2; fi; rm -r $t; exit $code"

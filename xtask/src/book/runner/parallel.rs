@@ -9,8 +9,8 @@ use std::thread;
 pub(crate) const JOBS: u8 = 2;
 
 /// Processes all `pages`, `jobs` at a time, and returns the results in the order of `pages`. After
-/// an error, no further page is started. The function then returns the first error in the order of
-/// `pages`.
+/// an error, no further page is started. If several pages fail, the function returns the error of
+/// the earliest page in the list.
 pub(crate) fn each<P: Sync, T: Send>(
     pages: &[P],
     jobs: u8,

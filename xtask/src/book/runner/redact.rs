@@ -70,7 +70,7 @@ impl Rules {
                 return Err(bad("needs exactly one capture group, around the value".into()));
             }
             if entry.stem.is_empty() || !entry.stem.chars().all(|c| c.is_ascii_uppercase()) {
-                return Err(bad("its stem must be upper-case letters".into()));
+                return Err(bad("`stem` must be upper-case letters".into()));
             }
             let Entry { name, stem, numbered, scope, .. } = entry;
             rules.push(Rule { name, regex, stem, numbered, scope });
@@ -87,8 +87,8 @@ impl Rules {
         Ok(Rules { rules, placeholder })
     }
 
-    /// The names of rules without a scope, in order. In a full run, each of them must fire at least
-    /// once.
+    /// The names of the rules that are not limited to a chapter or block, in order. When the whole
+    /// book is verified, each of them must match at least once.
     pub(crate) fn general(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().filter(|rule| rule.scope.is_none()).map(|rule| rule.name.as_str())
     }
@@ -221,7 +221,7 @@ mod tests {
         for (regex, stem, expected) in [
             ("(", "A", "rule `r`: regex parse error"),
             ("a", "A", "rule `r`: needs exactly one capture group"),
-            ("(a)", "a1", "rule `r`: its stem must be upper-case letters"),
+            ("(a)", "a1", "rule `r`: `stem` must be upper-case letters"),
         ] {
             let text = format!("[[rule]]\nname = 'r'\nregex = '{regex}'\nstem = '{stem}'\n");
             let why = Rules::parse(&text).expect_err("refused");

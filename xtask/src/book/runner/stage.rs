@@ -1,7 +1,8 @@
 //! The cluster that a chapter runs on. Either the runner or the chapter's own commands create it.
 //!
-//! A [`Stage`] replaces the cluster's real name and addresses with fixed values, and back, so that
-//! the recorded output is the same on every machine.
+//! In output, a [`Stage`] replaces the cluster's real name and addresses with fixed values, so that
+//! the records are the same on every machine. In commands, it replaces the fixed addresses with the
+//! real ones.
 
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
@@ -17,7 +18,7 @@ use crate::book::output::colour;
 use crate::lab::{self, Acting, Lab, LabSpec, Lease, Output};
 use crate::paths;
 
-/// The network in the book's text.
+/// The address prefix that the book's text uses for all clusters.
 const BOOK_SUBNET: &str = "10.91.1.";
 /// The cluster's name in the book's text.
 const BOOK_NAME: &str = "demo";
@@ -157,20 +158,21 @@ pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     format!("book-{}-{}", short.trim_end_matches('-'), &digest[..4])
 }
 
-/// The network of a node, from its `/etc/hosts`.
+/// Reads a node's address prefix, such as `10.91.12.`, from its `/etc/hosts`.
 fn subnet_of(hosts: &[String]) -> Option<String> {
     let line = hosts.iter().find(|line| line.starts_with("10.91."))?;
     let address = line.split_whitespace().next()?;
     address.rsplit_once('.').map(|(network, _)| format!("{network}."))
 }
 
-/// The network in a line, such as `10.91.12.0/24`.
+/// Finds a subnet such as `10.91.12.0/24` in a line, and returns its address prefix.
 fn network_in(line: &str) -> Option<String> {
     let word = line.split_whitespace().find(|word| word.starts_with("10.91."))?;
     word.strip_suffix("0/24").map(str::to_owned)
 }
 
-/// Replaces a word. If a table column follows, the column keeps its position.
+/// Replaces `from` with `to`. In a table, adds spaces after a shorter replacement, so that the next
+/// column stays aligned.
 pub(crate) fn replace_padded(text: &str, from: &str, to: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;

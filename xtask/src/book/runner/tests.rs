@@ -1,4 +1,4 @@
-//! Tests running, comparing, blessing and showing a chapter without a cluster.
+//! Tests how a chapter is run, compared, recorded and rendered. The tests use a fake cluster.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -388,7 +388,7 @@ fn captured_value_is_recorded_by_its_name() {
         ("capture=x:(a)", "NAME may contain only"),
         ("capture=X:a", "needs exactly one group"),
         ("tty=80", "`tty` must be WIDTHxHEIGHT"),
-        ("tty=80x24 bg=x", "end by themselves"),
+        ("tty=80x24 bg=x", "combined with `bg` or `stop`"),
     ] {
         let bad = text.replace("capture='MEMBER:(id-[0-9]+)'", wrong);
         let problems = chapter_problems(&bad);
@@ -525,7 +525,7 @@ fn first_bless_captures_from_unexpected_output() {
     let outcome = runner::chapter(&chapter, &stage, &run);
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
-    // A failed capture is reported even if the output is to be accepted.
+    // A `capture=` without a match is reported even in a run that accepts new output.
     let trouble = outcome.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
 }

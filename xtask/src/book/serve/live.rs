@@ -2,9 +2,9 @@
 //! chapter.
 //!
 //! After an edit, the chapter runs from the first changed block. This needs a cluster that has run
-//! only the earlier blocks. The next edit is usually at the same place, so after each run, the
-//! server prepares a new cluster up to that block. Output that matches is recorded and shown. A
-//! difference is reported on the terminal.
+//! only the earlier blocks. The author usually edits the same block again. After each run, the
+//! server therefore creates a new cluster and runs the earlier blocks on it in advance. Output that
+//! matches the chapter is recorded and shown. A difference is reported on the terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -44,8 +44,8 @@ pub(crate) fn run(library: &Library, args: &Build, address: &str) -> anyhow::Res
             Author { library, args, news: &news, ready: None, owed: BTreeMap::default() };
         let Err(failure) = follow(&mut author, &changes, known);
         eprintln!("error: {failure:#}");
-        // The server thread never returns, so only `exit` ends it. `exit` runs no destructors, so
-        // the author's cluster has to be removed first.
+        // The server thread never returns, so the process must call `exit`. `exit` runs no
+        // destructors, so drop `author` first to remove its cluster.
         drop(author);
         std::process::exit(1)
     })
@@ -79,8 +79,8 @@ fn follow(
     mut known: Vec<Text>,
 ) -> anyhow::Result<std::convert::Infallible> {
     loop {
-        // Waits for events. Editors write several times, and this reads all events that have
-        // arrived.
+        // Wait for file events. An editor causes several events per save, and this call reads all
+        // pending events at once.
         changes.read_events()?;
         let pages = match author.library.pages() {
             Ok(pages) => texts(author.library, pages),
@@ -89,8 +89,8 @@ fn follow(
                 continue;
             }
         };
-        // Compares with the texts from before the runs. Otherwise, an edit made during a run would
-        // never be run.
+        // Compare each chapter with the text that it had before its last run started. Otherwise, an
+        // edit made during that run would be missed.
         let before = std::mem::take(&mut known);
         for text in pages {
             let name = &text.0.chapter.name;
@@ -151,8 +151,8 @@ impl Ready {
 }
 
 impl Author<'_> {
-    /// Runs the edited part of a chapter, shows it, and prepares for the next edit. Returns whether
-    /// the chapter was still unchanged when its run ended.
+    /// Runs the edited part of a chapter, shows it, and prepares for the next edit. Returns `false`
+    /// if the chapter was edited again during the run.
     fn edited(&mut self, text: &Text, old: Option<&Text>) -> anyhow::Result<bool> {
         let (start, chapter) = (Instant::now(), &text.0.chapter);
         let (blocks, first) = (chapter.blocks.len(), self.first(text, old)?);
@@ -257,7 +257,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // Do not record the output of nodes that are being removed.
+        // After a signal, the nodes are being removed. Stop here in that case, so that their output
+        // is not recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }
@@ -267,8 +268,8 @@ impl Author<'_> {
         let mut played = Played { outcome, ..Played::idle(page) };
         let reload = || self.library.pages();
         let done = verify::accept(self.library, &mut played, files, &reload, manner);
-        // Only print the error, because the author may be in the middle of editing another chapter.
-        // The current chapter is read again after the next edit.
+        // Print the error and continue, because the cause may be a half-finished edit in another
+        // chapter. The current chapter is read again after the next edit.
         done.unwrap_or_else(|failure| {
             eprintln!("error: {failure:#}");
             false
@@ -289,8 +290,9 @@ impl Author<'_> {
     }
 }
 
-/// The position of the first block that must run again: its record or its file has changed, or a
-/// fence before it was added, edited or removed. Returns the number of blocks if no block must run.
+/// The position of the first block that must run again. A block must run again if it differs from
+/// its record or if its file has changed. It must also run again if an earlier code block was
+/// added, edited or removed. If no block must run, returns the total number of blocks.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

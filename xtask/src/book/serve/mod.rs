@@ -46,8 +46,8 @@ impl News {
         *self.count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a change after `seen`, for at most `patience`. Returns the current number of
-    /// changes, which equals `seen` after a timeout.
+    /// Waits until the number of changes differs from `seen`, but no longer than `patience`.
+    /// Returns the current number of changes, which equals `seen` after a timeout.
     fn after(&self, seen: Option<u64>, patience: Duration) -> Option<u64> {
         let count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         let wait = self.changed.wait_timeout_while(count, patience, |count| *count == seen);
@@ -93,8 +93,8 @@ fn tell(mut stream: &TcpStream, news: &News) -> std::io::Result<()> {
     let mut seen = news.now();
     loop {
         let now = news.after(seen, SILENCE);
-        // Send a comment even without a change, because only a failed write reveals a closed
-        // connection.
+        // If nothing has changed, send a keep-alive line that the browser ignores. The server
+        // notices a closed connection only when a write fails.
         let text: &[u8] = if now == seen { b": nothing new\n\n" } else { b"data: changed\n\n" };
         if stream.write_all(text).is_err() {
             return Ok(());

@@ -103,7 +103,7 @@ impl Played {
     }
 }
 
-/// The pages that the options choose. Unknown names are errors.
+/// Selects the pages to run according to the options. Unknown names are errors.
 pub(crate) fn chosen(pages: &[Page], options: &Options) -> anyhow::Result<Vec<Page>> {
     let names: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).collect();
     for name in &options.chapter {
@@ -135,8 +135,8 @@ fn unknown(what: &str, name: &str, known: &[&str]) -> anyhow::Error {
     Exit::error(Exit::ABSENT, format!("no {what} {name}; {hint}"))
 }
 
-/// Runs chapters, and compares their output with the text and the records. With `full`, every
-/// redaction rule must have fired.
+/// Runs chapters, and compares their output with the text and the records. If `full` is set, a
+/// redaction rule that never matched is an error.
 pub(crate) fn verify(
     library: &Library,
     pages: &[Page],
@@ -145,8 +145,8 @@ pub(crate) fn verify(
 ) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     if let Some(file) = &options.junit {
-        // Find out now, not after minutes, whether the file can be written. Old results stay until
-        // there are new ones.
+        // Check that the JUnit file is writable before the chapters run for minutes. Do not
+        // truncate it, so that the old results stay until there are new ones.
         let opened = fs::OpenOptions::new().create(true).append(true).open(file);
         opened.with_context(|| format!("cannot write {}", file.display()))?;
     }
@@ -337,7 +337,7 @@ type Same = fn(&[String], &[String]) -> bool;
 /// Pictures and tables that the agent generates must be identical.
 const MADE: Same = |now, then| now == then;
 
-/// Differences from the records, without those that the run has already reported.
+/// Lists the differences from the chapter's record, except those that the run has already reported.
 fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Drift> {
     let chapter = &played.page.chapter;
     let mut drifts = compare::records(chapter, record, &library.files(chapter));
@@ -520,7 +520,8 @@ pub(crate) fn accept(
     for (path, new) in &texts {
         library.write(path, new)?;
     }
-    // The edits moved lines and changed digests, so compare and record against the new text.
+    // The edits changed line numbers and digests, so reload the chapter before comparing and
+    // recording it.
     let pages = reload()?;
     let Some(page) = pages.iter().find(|page| page.chapter.name == chapter.name) else {
         return Ok(false);

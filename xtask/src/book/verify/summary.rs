@@ -16,8 +16,8 @@ struct Counts {
     drifted: usize,
     /// Blocks that ran without a difference.
     matched: usize,
-    /// Differences that belong to no block, such as a missing fence or a chapter that could not
-    /// run.
+    /// Differences that belong to no block, such as a deleted code block or a chapter that could
+    /// not run.
     other: usize,
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn end(text: &str) -> End {
     }
 }
 
-/// `cluster cp`.
+/// `cluster cp`: copies the path `from` to the path `to`.
 pub(crate) async fn copy(
     engine: &Engine,
     cluster: &str,
@@ -66,7 +66,7 @@ pub(crate) async fn copy(
         }
         _ => Err(Exit::error(
             2,
-            "a copy needs a path in a node and one on this machine: cp SRC H:DST, or cp H:SRC DST",
+            "exactly one of the two paths must be in a node: cp SRC H:DST, or cp H:SRC DST",
         )),
     }
 }
@@ -89,8 +89,8 @@ async fn into_folder(
 
 type File = (String, Vec<u8>, u32);
 
-/// The files below a local path, each with its target. If `to` ends in `/`, the name of `from` is
-/// appended to it.
+/// Reads the files below a local path, and gives each its destination path in the node. If `to`
+/// ends in `/`, the name of `from` is appended to it.
 fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let missing = |e: std::io::Error, path: &Path| {
         Exit::error(Exit::FAILED, format!("{}: {e}", path.display()))
@@ -140,7 +140,8 @@ pub(crate) async fn put(
     if name.is_empty() {
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
-    // The files of a local node are on this machine, so they can be replaced in one step.
+    // Upload the file directly if the node is stopped or is a plain process. A plain process keeps
+    // its files on this machine, where the upload replaces them in one step.
     if node.state != State::Running || engine.is_local() {
         let entries = entries(path, bytes, mode);
         return Ok(engine.upload(&node.id, "/", &entries).await?);
@@ -228,8 +229,8 @@ pub(crate) async fn fetch(
     Ok(())
 }
 
-/// The local path for an entry of an archive. The first part of the entry's path is replaced by the
-/// target. `None` if the result would be outside the target.
+/// The local path to which an archive entry is extracted. `target` replaces the first component of
+/// the entry's path. `None` if the result would be outside `target`.
 fn place(target: &Path, entry: &Path) -> Option<PathBuf> {
     let mut place = target.to_owned();
     for part in entry.components().skip(1) {

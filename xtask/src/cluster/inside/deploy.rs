@@ -22,7 +22,7 @@ use crate::ui::Ui;
 const LIMIT: Duration = Duration::from_secs(3600);
 /// Time limit for creating or removing the directory in the node.
 const MOVE: Duration = Duration::from_secs(10);
-/// The directory of git, which `quorate deploy` ignores.
+/// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
 /// Maximum size of a directory that is copied to a node. It is higher than the size limit of a
 /// deploy, so that `quorate deploy` can report which files are too large.
@@ -82,7 +82,8 @@ impl Sent {
     }
 }
 
-/// `cluster deploy`. Prints the output of `quorate deploy`, and returns its exit code.
+/// `cluster deploy`: deploys a directory from one running node. Prints the output of
+/// `quorate deploy`, and returns its exit code.
 ///
 /// # Errors
 /// No node runs, or the directory cannot be copied.

@@ -32,7 +32,7 @@ pub(crate) async fn exec(
     let outputs = match stop.race(async { Ok(outputs.await) }).await {
         Ok(outputs) => outputs,
         Err(interrupted) => {
-            // Ignore errors: in a node that does not run, there is nothing to end.
+            // Ignore errors, because a stopped node has no processes to kill.
             drop(join_all(nodes.iter().map(|(_, node)| command::end(engine, &node.id))).await);
             return Err(interrupted);
         }
@@ -93,8 +93,8 @@ fn print(global: &Global, done: &[(&str, Output)], several: bool) {
     }
 }
 
-/// The exit code of the command if only one node ran it. Otherwise, a code for success, failure or
-/// partial failure.
+/// The exit code of `cluster exec`. With one node, it is the command's own exit code. With several
+/// nodes, it says whether the command failed on none, some or all of them.
 fn code(codes: &[i64]) -> u8 {
     let failed = codes.iter().filter(|code| **code != 0).count();
     match codes {

@@ -41,7 +41,7 @@ pub(crate) struct What<'a> {
     pub(crate) plain: bool,
 }
 
-/// `cluster logs`.
+/// `cluster logs`: prints the logs of the selected nodes.
 pub(crate) async fn logs(
     engine: &Engine,
     cluster: &str,
@@ -75,7 +75,7 @@ pub(crate) async fn logs(
     })
     .await;
     match printed {
-        // If nobody reads the output any more, end successfully, as after Ctrl-C.
+        // The reader has closed the pipe, as `head` does. Exit successfully, as after Ctrl-C.
         Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         other => other?,
     }
@@ -114,8 +114,8 @@ async fn read(
     }
 }
 
-/// Waits until a node runs again. Returns `false` if it was removed. This polls, because the local
-/// engine reports no events.
+/// Waits until a node runs again. Returns `false` if it was removed. This function polls, because
+/// there are no events for nodes that are plain processes.
 async fn runs_again(engine: &Engine, id: &str) -> Answer<bool> {
     loop {
         tokio::time::sleep(LOOK).await;
@@ -138,8 +138,9 @@ pub(crate) async fn all(engine: &Engine, id: &str) -> Answer<Vec<LogLine>> {
     Ok(all)
 }
 
-/// Prints lines in the order of their time stamps. Each line is printed after `window`, or when
-/// there are no more lines.
+/// Prints lines in the order of their time stamps. Lines are buffered for `window`, so that older
+/// lines from other nodes can still be sorted before them. When the input ends, all buffered lines
+/// are printed.
 async fn merge(
     mut lines: mpsc::Receiver<(LogLine, String)>,
     window: Duration,

@@ -36,12 +36,12 @@ impl Raw {
 impl Drop for Raw {
     fn drop(&mut self) {
         if let Err(error) = termios::tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.before) {
-            eprintln!("cannot restore the terminal settings: {error}; type: reset");
+            eprintln!("cannot restore the terminal settings: {error}; run `reset` to fix them");
         }
     }
 }
 
-/// `cluster shell`. Returns the exit code of the shell.
+/// `cluster shell`: opens a shell in a node. Returns the exit code of the shell.
 ///
 /// # Errors
 /// There is no terminal, the node does not exist or does not run, or the engine fails.

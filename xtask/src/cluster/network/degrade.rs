@@ -20,7 +20,7 @@ use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::ui::Ui;
 
-/// Maximum number of nodes that are probed.
+/// Maximum number of peers that are probed to confirm that a fault works.
 const TRIED: usize = 3;
 
 /// Applies one kind of network fault to nodes. If `to` is not empty, the fault affects only traffic
@@ -50,8 +50,8 @@ pub(crate) async fn worsen(
     let held = scene.wears().0;
     let late = nodes.iter().any(|node| network_faults::late(*node, &held).is_some());
     let tools = image::tools(engine, late || matches!(kind, Kind::Delay(..))).await?;
-    // Building the image with the network tools can take a while. Start the fault's duration only
-    // now.
+    // Building the image with the network tools can take a while. Read the clock again, so that the
+    // build time does not count towards the fault's duration.
     scene.now = lock::now();
     let (mut done, mut made) = (Vec::new(), Vec::new());
     stop.hold();
@@ -146,7 +146,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Removes the records of faults. It does not change the nodes' networks.
+    /// Removes the volumes that record these faults. The nodes' networks are not changed.
     pub(crate) async fn unwear<'w>(
         &self,
         gone: impl Iterator<Item = &'w Wear>,
@@ -195,8 +195,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Measures a fault with probes to nodes that run and are not cut off. `None` if there is no
-    /// such node.
+    /// Measures a fault by sending probes to other nodes. Returns `None` if no other node is
+    /// running and reachable.
     async fn measure(&self, new: &Wear, tools: &str) -> anyhow::Result<Option<Shown>> {
         let (cuts, _) = self.cuts();
         let cut = |peer: u8| {
@@ -231,7 +231,7 @@ impl Scene<'_> {
         Err(Exit::error(Exit::NO_EFFECT, text))
     }
 
-    /// Ends the faults that `meant` selects, and returns them.
+    /// Removes the faults for which the predicate `meant` is true, and returns them.
     pub(crate) async fn recover(&self, meant: impl Fn(&Wear) -> bool) -> anyhow::Result<Vec<Wear>> {
         let (held, over) = self.wears();
         let (gone, kept): (Vec<Wear>, Vec<Wear>) = held.into_iter().partition(|wear| meant(wear));

@@ -1,8 +1,8 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: cuts the network between nodes.
 //!
-//! A cut blocks the packets from one node to another. It is recorded before it is applied, because
-//! a node loses its routes at each start and the cut must then be restored. The command reports a
-//! cut only after a probe has confirmed it.
+//! A cut blocks the packets from one node to another by means of a route. A node loses its routes
+//! at each start. Each cut is therefore recorded before it is applied, so that it can be restored
+//! after a restart. The command reports a cut only after a probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -136,7 +136,7 @@ impl<'a> Scene<'a> {
             return Ok(());
         }
         if self.engine.is_local() && !wanted.iter().any(|cut| cut.node == node) {
-            // Local nodes cannot have cuts, so there is nothing to undo.
+            // Nodes that are plain processes cannot have cuts, so there is nothing to undo.
             return Ok(());
         }
         let host = names::node(node);
@@ -162,13 +162,15 @@ impl<'a> Scene<'a> {
             let timer = self.engine.start_helper(&helper(script, &host)).await;
             timer.map(drop).map_err(|failure| impossible(&failure.to_string()))
         };
-        // The timer starts first, so that a cut also ends if this command is killed.
+        // A timer removes each cut when it expires. Start the timer first, so that the cut ends
+        // even if this command is killed.
         let start = Instant::now();
         start_timer(self.now).await?;
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
-        // On a busy machine, the timer may have fired before the script added the route.
+        // On a busy machine, the timer may have fired before the script added the route. Start
+        // another timer in that case, or the route would stay.
         let now = self.now + start.elapsed().as_secs();
         if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
             start_timer(now).await?;
@@ -557,7 +559,8 @@ impl Scene<'_> {
                 let there = routes.iter().any(routed) || drawn.contains(cut);
                 let state = match state {
                     State::Running if there => "in force",
-                    // Another program has started the node or removed the route.
+                    // The cut is recorded, but its route is missing. Another program has restarted
+                    // the node or removed the route.
                     State::Running => "not in force",
                     State::Paused => "in force",
                     _ => "when it starts",

@@ -1,7 +1,8 @@
 //! Disconnects nodes from their network, as if their cable were unplugged, and reconnects them at
 //! the same address.
 //!
-//! This machine cannot reach an unplugged node either, and the node's agent does not start.
+//! Not even this machine can reach an unplugged node. An agent cannot start in such a node, because
+//! the node has no address.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -147,7 +148,7 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// The active cuts that unplug a node.
+    /// Selects the `unplug` cuts whose node is really disconnected from the network.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {

@@ -32,8 +32,8 @@ impl Removed {
     }
 }
 
-/// `cluster down` for one cluster. It removes the persistent state of the nodes only with
-/// `volumes`.
+/// Runs `cluster down` for one cluster. The nodes' persistent state is removed only if `volumes` is
+/// set.
 pub(crate) async fn down(
     engine: &Engine,
     cluster: &str,
@@ -47,7 +47,8 @@ pub(crate) async fn down(
     whole(&left)
 }
 
-/// `cluster down --all`: every cluster of every engine.
+/// `cluster down --all`: removes all clusters, whether they run in containers or as plain
+/// processes.
 pub(crate) async fn down_all(
     engines: &[Engine],
     volumes: bool,
@@ -102,10 +103,10 @@ pub(crate) async fn remove(engine: &Engine, listed: &Listed) -> anyhow::Result<R
     whole(&left).map(|_| removed)
 }
 
-/// Removes all listed objects: first the marker volumes, which mark clusters as complete, then
-/// containers, networks and volumes. If the removal is interrupted, `gc` recognises the leftovers
-/// by the missing marker. If an object cannot be removed, it is added to `left` with the reason,
-/// and the removal continues.
+/// Removes all listed containers, networks and volumes. The volumes that mark a cluster as complete
+/// are removed first. After an interrupted removal, `gc` therefore sees an incomplete cluster and
+/// removes the rest. If an object cannot be removed, it is added to `left` with the reason, and the
+/// removal continues.
 async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Removed {
     let (markers, volumes): (Vec<_>, Vec<_>) =
         listed.volumes.iter().partition(|v| labels::get(&v.labels, labels::ROLE) == "marker");
@@ -145,7 +146,7 @@ fn whole(left: &[String]) -> anyhow::Result<ExitCode> {
     Err(Exit::error(Exit::PARTIAL, text))
 }
 
-/// `cluster gc`.
+/// `cluster gc`: removes old images, and the clusters that killed commands left behind.
 pub(crate) async fn collect(
     engines: &[Engine],
     older_than: std::time::Duration,

@@ -1,7 +1,8 @@
 //! `cluster node add` and `node rm`: adds and removes nodes while the cluster runs.
 //!
-//! A new node joins as a spare and becomes a voter when the cluster lacks a voter. A removed node
-//! leaves the cluster first, so that the other nodes need not wait for it to be declared dead.
+//! A new node joins as a spare and becomes a voter when the cluster lacks a voter. Before a node is
+//! removed, its agent leaves the cluster. Otherwise, the cluster would keep the node's place until
+//! the node is declared dead.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -101,7 +102,7 @@ fn new(ours: &Listed, named: &[String], count: u8) -> anyhow::Result<Vec<u8>> {
     Ok(asked)
 }
 
-/// `cluster node add`.
+/// `cluster node add`: adds nodes to a running cluster.
 ///
 /// # Errors
 /// The cluster does not exist, or a new node is not ready in time. The new nodes are then removed.
@@ -150,7 +151,7 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes the desired size at which the cluster gains `added` voters. `None` if the current
+/// Computes the desired size that is needed to make `added` new nodes voters. `None` if the current
 /// desired size is already large enough.
 ///
 /// # Errors
@@ -211,7 +212,7 @@ async fn resize(
     Ok(())
 }
 
-/// `cluster node rm`.
+/// `cluster node rm`: removes nodes from a running cluster.
 ///
 /// # Errors
 /// The cluster does not exist, a node cannot leave in time, or the remaining nodes have no quorum.

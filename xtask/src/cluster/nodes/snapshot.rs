@@ -31,8 +31,8 @@ const GIVEN: &str = "/var/lib/quorate-restore.db";
 /// `cluster snapshot save`: tries the running nodes in turn until one has saved a snapshot.
 ///
 /// # Errors
-/// The cluster does not exist, no node can save the store, or the file cannot be written. An old
-/// file is kept in that case.
+/// The cluster does not exist, no node can save the store, or the file cannot be written. An
+/// existing file at the target path is then left unchanged.
 pub(crate) async fn save(
     engine: &Engine,
     cluster: &str,
@@ -119,8 +119,9 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // `up` treats the first node as a complete cluster, so it will not remove that node. This
-    // function must therefore clean up after an error or an interrupt, until all nodes exist.
+    // The call to `up` above has succeeded, so `up` will not remove the first node if a later step
+    // fails. Until all nodes exist, this function must therefore remove the cluster itself after an
+    // error or an interrupt.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {
@@ -152,7 +153,8 @@ async fn begin(
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {
-        // With one node, `up` had nothing to create and did not wait for the restored node.
+        // In a one-node cluster, `up` had nothing to create and returned at once. Wait here until
+        // the restored node is ready.
         1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
         _ => Ok(()),
     }

@@ -26,8 +26,8 @@ use crate::project::TOKEN;
 use crate::ui::{Phase, Ui};
 
 /// Time between two queries of each node's agent while the cluster forms. Polling is necessary,
-/// because the agent's socket is inside the node. A query is one exec of about 65 ms, so querying
-/// three nodes five times a second needs much less than one core.
+/// because the agent's socket is inside the node. Each query runs one command in the node and takes
+/// about 65 ms. Querying three nodes five times a second needs much less than one core.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How many lines from the end of a node's log an error message shows.
 const LAST_LINES: usize = 12;
@@ -78,8 +78,9 @@ struct Run<'a> {
 /// Creates the missing parts of the wanted cluster. The caller holds the cluster's lock.
 ///
 /// # Errors
-/// A conflict, an engine error, agents that are not ready in time, or an interrupt. The objects
-/// that this run created are then removed, unless `keep_on_failure` is set.
+/// Existing objects conflict with the request, the engine fails, the agents are not ready in time,
+/// or the user interrupts the command. The objects that this run created are then removed, unless
+/// `keep_on_failure` is set.
 pub(crate) async fn up(
     engine: &Engine,
     wanted: &Wanted,
@@ -221,8 +222,8 @@ impl<'a> Run<'a> {
         Ok(Made { nodes: count, view })
     }
 
-    /// Creates or starts nodes. If one fails, this still waits for the others, so that the cleanup
-    /// knows every object that was created.
+    /// Creates or starts nodes. If one node fails, the function still waits for the other nodes, so
+    /// that the cleanup can remove every object that was created.
     async fn nodes(
         &self,
         wave: &[&Step],
@@ -512,7 +513,9 @@ fn no_ports(site: &Site) -> anyhow::Error {
             "a port that a node needs is already in use; node n gets port {ports} plus n. Choose \
              another --publish-base, or leave it out."
         ),
-        None => "no block of 32 free ports between 24000 and 32191 is left".to_owned(),
+        None => "no range of 32 ports is free between 24000 and 32191. Choose other ports with \
+                 --publish-base."
+            .to_owned(),
     };
     Exit::error(Exit::CONFLICT, text)
 }

@@ -8,7 +8,7 @@ use super::names;
 
 /// The first published port. It is below the range that systems use for outgoing connections.
 const FIRST_PORT: u16 = 24_000;
-/// Number of ports for one cluster: thirty nodes and a small reserve.
+/// Number of ports that each cluster gets: one for each of up to 30 nodes, plus a small reserve.
 const PORTS_EACH: u16 = 32;
 /// Number of subnets and port ranges that can be tried.
 const PLACES: u16 = 256;
@@ -84,9 +84,9 @@ pub(crate) fn parse_ports(text: &str) -> Result<u16, String> {
     base.ok_or_else(|| format!("not a port from 1023 to {}", u16::MAX - PORTS_EACH))
 }
 
-/// The subnets to try for a cluster, except the subnets in `listed`, which are in use. The first
-/// one depends on the cluster's name, and the others follow in ascending order. If `local`, they
-/// are loopback addresses of this machine.
+/// The subnets to try for a cluster, in order. The subnets in `listed` are in use and are skipped.
+/// The first subnet depends on the cluster's name, and the others follow in ascending order. If
+/// `local` is set, the subnets are in this machine's loopback range.
 pub(crate) fn subnets(cluster: &str, listed: &[String], local: bool) -> Vec<[u8; 3]> {
     let first = u16::from(names::hash(cluster));
     let [a, b] = if local { [127, 0] } else { [10, 91] };

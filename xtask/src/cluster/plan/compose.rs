@@ -26,8 +26,8 @@ struct Preset {
     name: &'static str,
     nodes: u8,
     voters: u8,
-    /// Whether nodes may change their own network. Users must inject network faults from inside the
-    /// nodes, because the toolkit does not manage Compose clusters.
+    /// Whether nodes may change their own network settings. The toolkit does not manage Compose
+    /// clusters, so users need this permission to inject network faults from inside a node.
     faults: bool,
     /// The subnet and ports of the cluster. They differ from those that `up` tries first.
     place: Place,
@@ -114,8 +114,9 @@ pub(crate) fn presets() -> PossibleValuesParser {
     PossibleValuesParser::new(PRESETS.iter().map(|preset| preset.name))
 }
 
-/// `cluster compose`: writes the files, or with `check` reports the files that are out of date.
-/// With a preset, it writes only the preset's file and the files that all presets need.
+/// `cluster compose`: writes the Compose files. If `check` is set, it only reports the files that
+/// are out of date. If `only` names a preset, it writes only the preset's file and the files that
+/// all presets need.
 pub(crate) fn compose(check: bool, only: Option<&str>) -> anyhow::Result<ExitCode> {
     let folder = paths::root().join("compose");
     let mut files = vec![(folder.join(".env"), environment())];

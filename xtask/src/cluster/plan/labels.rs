@@ -19,12 +19,12 @@ pub(crate) use crate::image::IMAGE_KEY;
 pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// Whether the cluster belongs to a user (`keep`) or is temporary (`book`); see [`Lease`].
 pub(crate) const LEASE: &str = "dev.quorate.lease";
-/// When the object was created, in seconds of Unix time. This label is needed because the times
-/// that engines list for networks and volumes are not usable.
+/// When the object was created, in seconds of Unix time. The creation times that container engines
+/// report for networks and volumes are not usable, so the toolkit stores its own.
 pub(crate) const MADE: &str = "dev.quorate.made";
 /// Network label: the first published port of the cluster.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
-/// Network and marker label: the number of nodes in the cluster.
+/// Label of the network and of the marker volume: the number of nodes in the cluster.
 pub(crate) const NODES: &str = "dev.quorate.nodes";
 
 /// Label of a state volume: the cluster's subnet at the time when the volume was created.
@@ -37,15 +37,17 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// Network label: the processor time of each node, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// Label of a cut's volume: the node that [`NODE`] cannot reach.
+/// Label of a volume that records a cut: the peer that the node in [`NODE`] cannot reach.
 pub(crate) const PEER: &str = "dev.quorate.peer";
-/// Label of a cut's volume: `drop`, `reject` or `unplug`.
+/// Label of a volume that records a cut: `drop`, `reject` or `unplug`.
 pub(crate) const MODE: &str = "dev.quorate.mode";
-/// Label of a network fault's volume: the strength of the fault, as numbers separated by spaces.
+/// Label of a volume that records a loss, delay or rate limit: the strength of the fault, as
+/// numbers separated by spaces.
 pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
-/// Label of a helper that ends timed cuts: the node that has those cuts. Empty on other helpers.
+/// Label of a helper container that removes a node's cuts when they expire. The value is that
+/// node's name. It is empty on other helper containers.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
 /// `running`, `insecure`, `empty` or `manual`: whether the node's container runs an agent, and
@@ -55,8 +57,8 @@ pub(crate) const AGENT: &str = "dev.quorate.agent";
 /// The current value of [`SCHEMA`].
 pub(crate) const SCHEMA_NOW: &str = "1";
 
-/// The kind of owner that a cluster has. It determines whether the cluster can be removed without
-/// asking.
+/// Whether a cluster belongs to a user or is temporary. This determines whether `gc` may remove the
+/// cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lease {
     /// A user's cluster. Only `cluster down` removes it.

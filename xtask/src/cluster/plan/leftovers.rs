@@ -1,4 +1,5 @@
-//! Finds the objects that killed commands left behind, and that can be removed without asking.
+//! Finds leftovers: containers, networks and volumes that remain after the command that created
+//! them was killed. They can be removed without asking.
 
 use std::time::Duration;
 
@@ -6,8 +7,8 @@ use super::labels::{Lease, Owner};
 use super::{Listed, labels};
 use crate::engine::Labels;
 
-/// If it is unknown whether the process that created an object still runs, the object must be this
-/// old to count as a leftover.
+/// The minimum age at which an object counts as a leftover. It applies only if the toolkit cannot
+/// check whether the object's creator still runs.
 pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 
 /// Whether the process that created an object is still running.
@@ -17,8 +18,8 @@ pub(crate) enum Owned {
     Alive,
     /// The owning process has ended.
     Dead,
-    /// The owner belongs to another boot or another process namespace, so its state is unknown
-    /// here.
+    /// The owning process was started in another boot or another PID namespace, so the toolkit
+    /// cannot check it.
     Elsewhere,
 }
 

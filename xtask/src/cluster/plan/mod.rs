@@ -138,9 +138,10 @@ impl Step {
 /// Why `up` stops before it changes anything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Conflict {
-    /// An object outside the cluster has a name that the cluster needs. Holds the error message.
+    /// An unrelated container, network or volume already has a name that the cluster needs. The
+    /// string is the error message.
     Foreign(String),
-    /// The existing cluster has other settings. Holds the differences, one per line.
+    /// The existing cluster has other settings. Each string describes one difference.
     Differs(Vec<String>),
 }
 
@@ -159,7 +160,7 @@ impl Conflict {
     }
 }
 
-/// Plans the steps that are missing.
+/// Lists the steps that turn the existing objects into the requested cluster.
 ///
 /// # Errors
 /// An object outside the cluster has a name that the cluster needs, or the existing cluster has

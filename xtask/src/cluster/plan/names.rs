@@ -21,8 +21,8 @@ pub(crate) fn parse(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!(
-        "a cluster's name starts with a lower case letter and holds up to {LONGEST} lower case \
-         letters, digits and hyphens"
+        "a cluster's name starts with a lower case letter and has at most {LONGEST} characters: \
+         lower case letters, digits and hyphens"
     ))
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn flag(cluster: &str) -> String {
     if cluster == USUAL { String::new() } else { format!(" --name {cluster}") }
 }
 
-/// The error of a command whose cluster does not exist.
+/// The error to report if the requested cluster does not exist.
 pub(crate) fn no_cluster(cluster: &str) -> anyhow::Error {
     let name = flag(cluster);
     Exit::error(
@@ -73,7 +73,7 @@ pub(crate) fn no_cluster(cluster: &str) -> anyhow::Error {
     )
 }
 
-/// The error of a command whose node does not exist.
+/// The error to report if the requested node does not exist.
 pub(crate) fn no_node(cluster: &str, node: &str, there: &[String]) -> anyhow::Error {
     let text = format!("cluster {cluster} has no node {node}. It has {}", there.join(", "));
     Exit::error(Exit::ABSENT, text)

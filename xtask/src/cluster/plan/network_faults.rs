@@ -1,10 +1,10 @@
 //! Faults that degrade a network: packet loss, delay and rate limits. This module creates the
 //! labels and commands for them, and reads the results of probes.
 //!
-//! Loss uses a separate packet filter table in the node's network. Delay and rate use `tc` queues
-//! on the node's interface, which is found by its subnet. The packet filter passes packets to
-//! `netshim` instead if the kernel lacks `netem`, or if only packets from some nodes are to be
-//! delayed.
+//! Packet loss uses its own nftables table in the node's network namespace. Delays and rate limits
+//! use `tc` queues on the interface that is in the cluster's subnet. In two cases, our program
+//! `netshim` delays the packets instead: if the kernel lacks `netem`, or if the delay applies only
+//! to some peers.
 
 use std::time::Duration;
 
@@ -16,24 +16,24 @@ use super::labels::get;
 use super::{Listed, labels, names};
 use crate::engine::{Labels, Volume};
 
-/// The tools are called by full path, because the helper's shell would otherwise use its built-in
-/// `tc`.
+/// The tools are called by full path, because the shell in the helper container would otherwise use
+/// its built-in `tc`.
 const NFT: &str = "/usr/sbin/nft";
 const TC: &str = "/usr/sbin/tc";
 const SHIM: &str = "/usr/sbin/netshim";
-/// The filter's table for delayed packets. Loss has another table, so that both can change
-/// independently.
+/// The nftables table for delayed packets. Packet loss has its own table, so that the two faults
+/// can change independently.
 const LATE: &str = "quorate-late";
 /// The line that [`script`] prints if `netshim` must be started to delay the packets.
 pub(crate) const BY_SHIM: &str = "by netshim";
-/// The output of `netshim` once it delays packets.
+/// The line that `netshim` prints when it is ready to delay packets.
 pub(crate) const READY: &str = "ready";
-/// Number of bytes that a queue sends immediately before it starts to wait.
+/// The burst size of a rate-limited queue: how many bytes it may send without delay.
 const BURST: u32 = 16 * 1024;
 /// Maximum length of a rate-limited queue in bytes, enough for several seconds of traffic. A full
 /// queue drops packets.
 const HELD: u32 = 1_000_000;
-/// Number of probes for loss. With 10 % loss, 15 to 25 of them fail.
+/// Number of probes for loss. With 10 % loss, about 20 of them fail.
 const LOSS_PROBES: u32 = 200;
 /// Number of probes for delay.
 const DELAY_PROBES: u32 = 11;
@@ -47,7 +47,7 @@ const PACKET: (u32, u32) = (34, 1480);
 pub(crate) enum Kind {
     /// Percentage of incoming packets that are lost.
     Loss(u32),
-    /// Delay of answers in milliseconds, and its variation.
+    /// The added latency and its random variation, both in milliseconds.
     Delay(u32, u32),
     /// Maximum sending rate, in kbit/s.
     Rate(u32),
@@ -184,9 +184,9 @@ pub(crate) fn recorded(ours: &Listed) -> Vec<Wear> {
     all
 }
 
-/// The script that applies a node's faults from `all` and removes its other faults. A helper
-/// container runs it. The script ends with an error at the first fault that the kernel does not
-/// support. It prints [`BY_SHIM`] if `netshim` is needed for a delay.
+/// The script that makes a node's network faults match the list `all`. A helper container runs it.
+/// The script ends with an error at the first fault that the kernel does not support. It prints
+/// [`BY_SHIM`] if `netshim` is needed for a delay.
 pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     let [a, b, c] = place.subnet;
     let mut lines = vec![
@@ -195,7 +195,8 @@ pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
         ),
         format!("{NFT} delete table inet quorate 2>/dev/null"),
         format!("{TC} qdisc del dev $d root 2>/dev/null"),
-        // `q` is the attachment point of the next queue, and `n` is its handle.
+        // The shell variable `q` tells `tc` where to attach the next queue. `n` is the handle of
+        // that queue.
         "q='root handle 1:' n=1".to_owned(),
     ];
     if late(node, all).is_none() {
@@ -217,7 +218,7 @@ pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
 }
 
 /// The command for a rate-limited queue. If the limit applies only to some peers, a parent queue
-/// sorts packets by address, and packets to other addresses leave at full speed.
+/// classifies packets by destination. Packets to all other addresses leave at full speed.
 fn rate(kbit: u32, peers: &[u8], place: &Place) -> String {
     let slow = format!("tbf rate {kbit}kbit burst {BURST} limit {HELD}");
     if peers.is_empty() {
@@ -266,7 +267,7 @@ pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
 /// The command for a filter table that drops this percentage of the packets arriving from other
 /// nodes. Packets from outside the cluster are not affected.
 fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
-    // The filter rejects a probability of 100 %, so omit the random condition in that case.
+    // nftables rejects a probability of 100 %, so omit the random condition in that case.
     let chance = match percent {
         100.. => String::new(),
         percent => format!("numgen random mod 100 < {percent} "),
@@ -461,7 +462,8 @@ mod tests {
         }
         let text = hold(&wear(1, Kind::Delay(5, 0), None), &PLACE, 10).unwrap();
         assert!(text.contains("late 5 0 0 ||") && !text.contains("10.91.12.11,"), "{text}");
-        // An expired fault gets 1 second, because 0 would mean that it never ends.
+        // For an expired fault, `netshim` gets a duration of 1 second, because 0 would mean no time
+        // limit.
         assert!(hold(&delay, &PLACE, 40).unwrap().contains("late 50 10 1 ||"));
         let rate = with(Kind::Rate(64));
         assert_eq!(hold(&rate, &PLACE, 10), None);

@@ -175,8 +175,8 @@ impl Wanted {
 
     fn command(&self, number: u8, place: &Place, seeds: &[String]) -> Vec<String> {
         match self.agent {
-            // The engine's init is the parent of `sleep`, so the container stops immediately on
-            // request.
+            // `sleep` runs under the container engine's init process, not as PID 1. A stop signal
+            // therefore ends it immediately.
             Agent::Manual => ["/bin/sleep", "2147483647"].map(str::to_owned).to_vec(),
             _ => self.agent_command(number, place, seeds),
         }

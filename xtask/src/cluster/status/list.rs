@@ -19,7 +19,7 @@ use crate::ui::table;
 /// node once.
 const WATCH: Duration = Duration::from_secs(1);
 
-/// `cluster status`.
+/// `cluster status`: prints the state of each node.
 pub(crate) async fn status(
     engine: &Engine,
     global: &Global,
@@ -46,7 +46,7 @@ pub(crate) async fn status(
             return Ok(ExitCode::from(code));
         }
         match writeln!(std::io::stdout(), "{text}") {
-            // If nobody reads the output any more, end successfully, as after Ctrl-C.
+            // The reader has closed the pipe, as `head` does. Exit successfully, as after Ctrl-C.
             Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => {
                 return Ok(ExitCode::SUCCESS);
             }
@@ -64,7 +64,7 @@ fn human(view: &View) -> String {
     lines.join("\n")
 }
 
-/// `cluster ls`.
+/// `cluster ls`: lists all clusters.
 pub(crate) async fn clusters(engines: &[Engine], json: bool) -> anyhow::Result<ExitCode> {
     let mut rows: Vec<Row> = Vec::new();
     for engine in engines {

@@ -49,13 +49,13 @@ async fn fill(engine: &Engine, node: &mut Node) {
     }
 }
 
-/// The status of a running node's agent, or null if none answers. Also returns whether the kernel
-/// has killed one of the node's processes because memory ran out. The engine reports that only for
-/// the main process.
+/// The status of a running node's agent, or null if none answers. Also returns whether the OOM
+/// killer has killed any process in the node. The container engine reports such a kill only for the
+/// main process.
 async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
     let killed = match engine.is_local() {
-        // Skip the check: local nodes have no memory limit, and the cgroup file would describe the
-        // whole machine.
+        // Skip the OOM check: nodes that are plain processes have no memory limit, and the cgroup
+        // file would describe the whole machine.
         true => "",
         false => KILLED,
     };

@@ -52,7 +52,7 @@ pub(crate) enum Goal {
 }
 
 impl Goal {
-    /// Whether the goal becomes impossible when this node ends.
+    /// Whether the goal can no longer be reached if this node exits.
     pub(crate) fn needs(&self, host: &str) -> bool {
         match self {
             Goal::All => true,
@@ -136,9 +136,9 @@ impl View {
     }
 
     /// The number of voters that the cluster will reach. Agents keep it odd, because an even number
-    /// does not improve the failure tolerance. With an even size, one member therefore stays a
-    /// learner. However, agents do not demote a voter if the number becomes even because members
-    /// have left.
+    /// does not improve the failure tolerance. If the desired size is even, one member therefore
+    /// stays a learner. The number of voters can still become even when members leave, because
+    /// agents do not demote a voter in that case.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -187,9 +187,9 @@ impl View {
         names.map(|member| member["host"].as_str().unwrap_or_default()).collect()
     }
 
-    /// The nodes whose last log lines may explain why a cluster is not ready: a node that has ended
-    /// or is not healthy, and the first node. The other nodes wait for the first one, because it
-    /// creates the cluster.
+    /// Selects up to two nodes whose logs may explain why the cluster is not ready. One is a node
+    /// that has exited or is unhealthy. The other is the first node, because it creates the cluster
+    /// and all other nodes wait for it.
     pub(crate) fn suspects(&self) -> Vec<&Node> {
         let first = self.nodes.first();
         let blamed = (self.nodes.iter().find(|node| node.ended.is_some()))
@@ -301,7 +301,8 @@ impl View {
 }
 
 impl Node {
-    /// Whether its agent answers, has a store and knows a leader.
+    /// Whether the node runs and its agent reports a role, a leader and a quorum. A node that is
+    /// not meant to have an agent only needs to run.
     pub(crate) fn healthy(&self) -> bool {
         let settled = ["voter", "learner", "volunteer", "client"].contains(&self.role().as_str());
         let runs = self.state == State::Running;

@@ -1,9 +1,10 @@
 //! Parses the patterns in expected output, and matches them against real output.
 //!
-//! A whole line `...` stands for any lines, and `[..]` for any text in a line. `[NAME]` stands for
-//! a redaction placeholder with any number, such as `[NAME2]`, and `{{re: REGEX}}` for a regular
-//! expression. Nothing else is special. Two or more spaces match any run of two or more spaces,
-//! because a redacted or shorter value moves the columns of a table.
+//! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
+//! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
+//! `{{re: REGEX}}` matches a regular expression. Two or more spaces match any run of two or more
+//! spaces, because table columns shift when a value is redacted or shorter. All other text matches
+//! literally.
 
 #[cfg(test)]
 mod tests;
@@ -57,7 +58,7 @@ pub(crate) enum Op {
 }
 
 impl Pattern {
-    /// Reads expected lines. An error names the line (from 0) and says why.
+    /// Parses the expected lines. An error contains the index of the invalid line and the reason.
     pub(crate) fn parse(lines: &[String]) -> Result<Pattern, (usize, String)> {
         let items = lines
             .iter()
@@ -82,7 +83,8 @@ impl Pattern {
         }
     }
 
-    /// Classic wildcard match over lines: after a mismatch, the latest `...` takes one more line.
+    /// Matches line by line with backtracking. After a mismatch, the most recent `...` consumes one
+    /// more line, and matching resumes from there.
     fn exact(&self, actual: &[String]) -> bool {
         let (mut at, mut line) = (0, 0);
         let mut retry = None;
@@ -119,8 +121,8 @@ impl Pattern {
 
     fn unordered(&self, actual: &[String]) -> bool {
         let mut left: Vec<&String> = actual.iter().collect();
-        // Match plain lines first. Otherwise a line with wildcards could take the only line that
-        // matches a plain one.
+        // Match the patterns without wildcards first. Otherwise, a wildcard pattern could consume
+        // an output line that a literal pattern needs.
         let mut wanted: Vec<&Regex> = Vec::new();
         let mut gaps = false;
         for item in &self.items {
@@ -137,8 +139,9 @@ impl Pattern {
         all && (gaps || left.is_empty())
     }
 
-    /// The alignment with the fewest lines dropped and inserted. Used for diffs and by `book
-    /// bless`, which keeps the expected lines that still match.
+    /// Pairs expected lines with actual lines, so that as few lines as possible are dropped or
+    /// inserted. Used for diffs and by `book bless`, which keeps the expected lines that still
+    /// match.
     pub(crate) fn align(&self, actual: &[String]) -> Vec<Op> {
         let (rows, columns) = (self.items.len(), actual.len());
         let mut cost = vec![vec![0_u32; columns + 1]; rows + 1];
@@ -170,8 +173,8 @@ impl Pattern {
     }
 
     /// The cheapest alignment from expected line `at` and actual line `line` to the end. Each line
-    /// that `...` matches has a small cost, so that a changed line is reported as a replacement
-    /// instead of being hidden by the `...`.
+    /// that `...` matches has a small cost. Otherwise, `...` would hide a changed line that should
+    /// be reported as a replacement.
     fn cheapest(
         &self,
         cost: &[Vec<u32>],
@@ -213,7 +216,7 @@ impl Pattern {
     }
 }
 
-/// Merges consecutive steps of the same `...`.
+/// Merges consecutive `Gap` steps that belong to the same `...` line.
 fn merge_gaps(ops: Vec<Op>) -> Vec<Op> {
     let mut merged: Vec<Op> = Vec::new();
     for op in ops {
@@ -260,7 +263,8 @@ fn item(line: &str) -> Result<Item, String> {
     Regex::new(&regex).map(Item::Line).map_err(|error| format!("bad pattern: {error}"))
 }
 
-/// Removes one token from the start of `rest` and adds its regular expression.
+/// Converts the first token of `rest` to a regular expression, and appends it to `regex`. Returns
+/// the text after the token.
 fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
     if let Some(after) = rest.strip_prefix("[..]") {
         regex.push_str(".*");

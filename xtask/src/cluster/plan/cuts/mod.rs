@@ -1,4 +1,5 @@
-//! Converts cuts between nodes to labels and routes, and back.
+//! Converts cuts (blocked connections between nodes) to volume labels and routes, and parses them
+//! back.
 //!
 //! A cut is a route on the sending node that directs packets for the peer to the loopback device.
 //! The packets get no answer, as on a dead line. Blackhole routes are not used, because sending
@@ -53,7 +54,7 @@ pub(crate) struct Cut {
     pub(crate) node: u8,
     /// Number of the node that the sender cannot reach.
     pub(crate) peer: u8,
-    /// How the cut appears to the sender.
+    /// How the traffic is blocked.
     pub(crate) mode: Mode,
     /// When the cut began, in seconds of Unix time.
     pub(crate) since: u64,
@@ -198,7 +199,7 @@ pub(crate) fn bridge(over: u8, nodes: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<u8>
     Ok((one.to_vec(), other.to_vec()))
 }
 
-/// The nodes to unplug for a cut.
+/// Returns the nodes that `--mode unplug` must disconnect to create the requested cuts.
 ///
 /// # Errors
 /// Unplugging the nodes would cut more connections than requested.
@@ -229,8 +230,8 @@ pub(crate) fn parts(node: u8, peer: u8, cuts: &BTreeSet<Cut>) -> bool {
     node != peer && cuts.iter().any(|cut| ends.contains(&(cut.node, cut.peer)))
 }
 
-/// The script that applies a node's cuts from `cuts`, removes its other cuts, and prints its
-/// routes. A helper container runs the script.
+/// The script that makes a node's routes match `cuts`, and then prints the routes. A helper
+/// container runs the script.
 pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     let mut lines = vec![removal(
         (1..=names::MOST_NODES)
@@ -308,7 +309,8 @@ pub(crate) fn probe(peers: &[u8], port: u16, place: &Place) -> String {
     format!("{} wait", all.join(" "))
 }
 
-/// The peers that a probe has reached despite a cut. A refused connection counts as reached.
+/// The peers that a probe has reached despite a cut. "Connection refused" counts as reached,
+/// because the peer has answered.
 pub(crate) fn reached(lines: &[String]) -> Vec<String> {
     const UNREACHED: [&str; 3] = ["timed out", "No route to host", "unreachable"];
     let open = |line: &&String| !UNREACHED.iter().any(|sign| line.contains(sign));
