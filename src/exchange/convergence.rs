@@ -32,12 +32,12 @@ pub struct ConvergenceRecord {
 /// The deploy status that a host reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployStatus {
-    /// Whether the host follows deploys. Otherwise, it runs a graph file of its own.
+    /// True if the host gets its graph from `quorate deploy`, false if it runs a local graph file.
     pub follows: bool,
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The newest deploy whose rollback the host has processed.
+    /// The number of the newest rolled-back deploy, once the host has processed that rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.
@@ -107,9 +107,9 @@ impl ConvergenceRecord {
     }
 }
 
-/// The contribution of one host to the checksum over all hosts. `revision` is the revision of its
-/// publisher record. `flags` says whether the host's exports are live, and whether they were
-/// received completely.
+/// The checksum of one host's export set. The checksums of all hosts are added up. `revision` is
+/// the store revision of the host's publisher record, which describes the set. The two `flags` say
+/// whether the exports are live and whether all of them have arrived.
 pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }
@@ -118,8 +118,8 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
 /// same data get the same digest, even if they watch different kinds.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
-    // Shorten the digest, because every host writes it to the store. Half of it is enough to rule
-    // out accidental matches.
+    // Shorten the digest, because every host writes it to the store. Half of the checksum is enough
+    // to rule out accidental matches.
     text.truncate(32);
     text
 }
@@ -158,7 +158,7 @@ mod tests {
         HostName::parse(name).unwrap()
     }
 
-    /// The digest of live, complete sets with these revisions.
+    /// The digest for these pairs of host and revision, if all exports are live and have arrived.
     fn digest(sets: &[(&str, i64)]) -> String {
         let mut all = Sum::default();
         sets.iter().for_each(|(name, at)| all.add(sum_of_set(&host(name), *at, [true, true])));

@@ -9,16 +9,16 @@ use super::records;
 use crate::ident::{HostName, ResourceId};
 use crate::spec::{Fields, HostSelector};
 
-/// The default channel of an export.
+/// The channel (a namespace for exports) that is used if an export names none.
 pub const DEFAULT_CHANNEL: &str = "default";
 
-/// The address of an export in the store. Host, kind, name and channel come from the key alone, so
-/// a record cannot forge them.
+/// The address of an export in the store. Host, kind, name and channel are read from the store key,
+/// never from the stored value. So the value cannot forge them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// The channel that the export is published in.
     pub channel: String,
-    /// The resource kind, which can be unknown to this agent.
+    /// The resource kind. It may be a kind that this agent does not support.
     pub kind: String,
     /// The exporting host.
     pub from: HostName,
@@ -32,7 +32,7 @@ impl Address {
         ExportTopic::new(&self.channel, &self.kind)
     }
 
-    /// The identity that the resource has on this host, unless a rule renames it.
+    /// The kind and name that the resource has on this host, unless a rule renames it.
     pub fn id(&self) -> ResourceId {
         ResourceId::new(self.kind.as_str(), self.name.as_str())
     }
@@ -69,9 +69,9 @@ impl fmt::Display for ExportTopic {
 /// The content of a record, as far as this agent understands it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// The fields, checked against the record's digest but not yet against the kind.
+    /// The fields. They match the record's digest, but their names and types are not checked yet.
     Fields(Fields),
-    /// Fields, some of which only certain hosts can read.
+    /// Fields that are partly sealed (encrypted for certain hosts).
     Sealed(Arc<records::record::Sealed>),
     /// A record in a newer format. It is listed, but not applied. The text names the format
     /// (`record version 9`).
@@ -91,7 +91,7 @@ impl Content {
     }
 }
 
-/// One live export of one host.
+/// One export of one host that is live, which means that it has not expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
     /// The export's address in the store.
@@ -106,7 +106,7 @@ pub struct Export {
     pub to: HostSelector,
 }
 
-/// The properties of one host in the site.
+/// The cluster-wide settings and status of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct HostInfo {
     /// The labels that an operator has set on the host.

@@ -1,7 +1,8 @@
 //! The exchange of resources between hosts. A host publishes its exports ([`publish`]) as records
 //! in the store ([`records`]). The other hosts keep a list of the live exports ([`roster`]), and
 //! their rules make resources from them ([`collector`]). These modules do no input or output:
-//! callers read the store and the clock. A bad record of one host never stops another host.
+//! callers read the store and the clock. An invalid record from one host never stops another host's
+//! agent.
 
 pub mod collector;
 pub mod convergence;

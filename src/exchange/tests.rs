@@ -1,5 +1,5 @@
-//! The full path of an export: one host publishes it, the store keeps it as keys and bytes, and
-//! another host collects it, regardless of other data in the store.
+//! Tests an export from end to end: one host publishes it to the store, and another host collects
+//! it. Unrelated data in the store must not affect the result.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +74,7 @@ fn name_with_slash_is_collected_unchanged() {
     assert_eq!(collection.resources[0].from, [host("h1")]);
 }
 
-/// Keys similar to those of the exchange, and bytes similar to those of records.
+/// Generates random store changes whose keys and values resemble export records.
 fn any_garbage() -> impl Strategy<Value = Change> {
     let key = prop_oneof![
         "/quorate/1/x/default/file/(bad|h[1-3]|-)/[a-z%2F.]{0,5}",

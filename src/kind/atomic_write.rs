@@ -1,7 +1,8 @@
 //! Writes whole files: the new content goes to a temporary file, which then replaces the old one.
 //! This module also decides where a kind stores data that must survive a restart.
 //!
-//! Only a regular file is replaced, never a symbolic link or its target.
+//! Only regular files are replaced. If the path is a symbolic link, neither the link nor its target
+//! is changed.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
@@ -105,7 +106,7 @@ pub(super) fn unlinked(names: u64) -> &'static str {
     if names > 1 { " (its other hard links keep the old content)" } else { "" }
 }
 
-/// Gives a new file the owner and mode of the old one. The owner comes first, because changing it
+/// Gives a new file the owner and mode of the old one. The owner is set first, because changing it
 /// clears the set-id bits.
 fn keep(old: &fs::Metadata, new: &File) -> io::Result<()> {
     let now = new.metadata()?;
@@ -175,8 +176,8 @@ impl Write for Comparison {
 }
 
 /// Writes the file at `path` with `fill`, unless it already has this content. `fill` may be called
-/// twice and must write the same data both times. Only the owner can read a new file, because the
-/// content may come from a secret file.
+/// twice and must write the same data both times. A newly created file is readable only by its
+/// owner, because the content may come from a secret file.
 pub(super) fn converge<'a>(
     at: impl Into<ConfinedPath<'a>>,
     apply: bool,
@@ -208,7 +209,8 @@ pub(super) fn converge<'a>(
     Ok(Outcome::Changed(words))
 }
 
-/// A writer that fails once the run is cancelled, which stops long work on the blocking pool.
+/// A writer that fails as soon as the run is cancelled. The error stops a long write on the thread
+/// pool for blocking work.
 struct Guarded<'a, W> {
     to: W,
     cancel: &'a CancellationToken,

@@ -36,7 +36,7 @@ pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Re
     }
 }
 
-/// Like [`carry_from`], for an open file, even if it was opened only as a reference (`O_PATH`).
+/// Like [`carry_from`], but copies from an open file. `old` may be an `O_PATH` handle.
 pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
     if !old.metadata()?.is_file() {
         return Ok(());

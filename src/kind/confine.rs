@@ -1,8 +1,9 @@
-//! Opens a path that another host has chosen, inside a directory that this host has chosen.
+//! Confines the path of a collected resource to the directory that the collect rule allows. The
+//! path comes from another host, so it is not trusted.
 //!
 //! No symbolic link can lead out of that directory, no matter who creates the link, or when. Each
-//! part of the path is opened relative to the directory before it, which stays open. `..` leads
-//! only back to a directory that is already open.
+//! part of the path is opened relative to its parent directory, which stays open. `..` can only
+//! return to one of these open directories.
 
 use std::ffi::OsString;
 use std::io;
@@ -17,7 +18,8 @@ use thiserror::Error;
 use super::directory;
 use super::directory::{LINKS_MAX, link_at, parts, passage};
 
-/// A path, and the directory that it must not leave, if there is one. Both are clean and absolute.
+/// A path, and the directory that it must not leave, if there is one. Both are normalized and
+/// absolute.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConfinedPath<'a> {
     pub(super) path: &'a Path,
@@ -44,7 +46,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 )]
 struct Outside {
     within: String,
-    /// `the path leads` or `the symbolic link PATH leads`.
+    /// The start of the message: `the path leads` or `the symbolic link PATH leads`.
     what: String,
 }
 
@@ -84,8 +86,9 @@ fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS;
     match openat2(&base, rest, OpenHow::new().flags(passage()).resolve(resolve)) {
         Ok(handle) => Ok(handle),
-        // Open each part in turn if a directory was renamed in the meantime, the path has a link,
-        // or the kernel lacks `openat2`.
+        // Fall back to opening the parts of the path one by one. These errors mean that the path
+        // contains a link, that a directory was renamed during the call, or that `openat2` is
+        // unavailable.
         Err(Errno::ELOOP | Errno::EXDEV | Errno::EAGAIN | Errno::ENOSYS | Errno::EPERM) => {
             walk(base, within, rest)
         }
@@ -99,7 +102,7 @@ fn walk(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let mut passed: Vec<(OsString, OwnedFd)> = Vec::new();
     let mut todo = parts(rest);
     let mut links = 0;
-    // The link that was followed last. An error message names it.
+    // The link that was followed last, for the error message.
     let mut last: Option<PathBuf> = None;
     while let Some(part) = todo.pop_front() {
         if part == ".." {

@@ -1,8 +1,9 @@
 //! Opens the directory of a file once. All later operations on the file use that directory handle.
 //!
-//! A symbolic link in the path is followed only if it belongs to root or to the agent's user, or if
-//! no other user can create links in its directory. Otherwise the owner of a directory in the path
-//! could redirect the agent to any place.
+//! A symbolic link in the path is followed only if no other user can have created it. A link is
+//! trusted if it belongs to root or to the agent's user. It is also trusted if only these two users
+//! control its directory. Without this check, the owner of a directory in the path could redirect
+//! the agent to any place.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -31,10 +32,10 @@ use super::directory_turn::{DirectoryTurns, Ours};
 /// quorate's.
 pub(super) const TEMPORARY: &str = ".quorate-";
 
-/// How many random temporary names are tried if names are already in use.
+/// The maximum number of attempts to find an unused random name for a temporary file.
 const TEMPORARY_TRIES: usize = 16;
 
-/// The highest number of links on one path, the same as in the kernel.
+/// The maximum number of symbolic links to follow in one path. The kernel has the same limit.
 pub(super) const LINKS_MAX: usize = 40;
 
 /// The mode bits that let other users create a link in a directory.
@@ -52,8 +53,8 @@ pub(super) struct ForeignLink {
     owner: u32,
 }
 
-/// Flags to open a directory as the base for calls such as `openat`. They need no permission to
-/// list the directory.
+/// Flags to open a directory as the base for calls such as `openat`. With these flags, the agent
+/// needs no read permission on the directory.
 pub(super) fn passage() -> OFlag {
     OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
@@ -64,7 +65,7 @@ pub(super) fn reading() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC
 }
 
-/// The directory that contains a path, and the last part of the path.
+/// A path, split into its open parent directory and its file name.
 pub(super) struct OpenDirectory<'a> {
     dir: Arc<OwnedFd>,
     name: &'a Path,
@@ -72,9 +73,9 @@ pub(super) struct OpenDirectory<'a> {
     kept: bool,
 }
 
-/// The last opened directory, cached for the next runs. Clones share the cache. A run that depends
-/// on an earlier run opens the directory again, because the earlier run may have changed where the
-/// path leads.
+/// Caches the last opened directory for later runs of resources. Clones share the cache. If a
+/// resource depends on another one, its run opens the directory again. The earlier run may have
+/// changed where the path leads.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 
@@ -95,7 +96,7 @@ struct Kept {
     turn: Asked,
 }
 
-/// Whether this thread has asked for its turn to change the directory.
+/// Whether this thread has requested the lock for changing the directory.
 #[derive(Debug)]
 enum Asked {
     Not,
@@ -116,8 +117,8 @@ impl OpenDirectories {
         })))
     }
 
-    /// Waits for this thread's turn to change the open directory. The turn lasts until the
-    /// directory is released, so later runs in the same directory need not wait again.
+    /// Waits for the lock on the cached directory. The thread keeps the lock while the directory is
+    /// cached, so later runs in the same directory need not wait again.
     pub(super) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()
@@ -192,7 +193,7 @@ impl<'a> OpenDirectory<'a> {
 }
 
 /// Splits an absolute path into its directory and its last part. The root directory is its own
-/// parent. Most paths are clean, so they can simply be split at the last slash.
+/// parent. Most paths are normalized, so they can simply be split at the last slash.
 fn split(path: &Path) -> (&Path, &Path) {
     let bytes = path.as_os_str().as_bytes();
     if let Some(slash) = bytes.iter().rposition(|byte| *byte == b'/') {
@@ -211,8 +212,8 @@ pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
 
-/// Opens a file for reading. A link at the end of the path is treated like a link in any other
-/// part.
+/// Opens a file for reading. Every symbolic link in the path, including the last part, is followed
+/// only if no other user can have created it.
 pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
@@ -227,7 +228,7 @@ fn straight(
     let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
     match openat2(AT_FDCWD, path, how) {
         Ok(handle) => Ok(handle),
-        // A system call filter may answer EPERM to an unknown call.
+        // A seccomp filter that does not know `openat2` may return EPERM.
         Err(Errno::ELOOP | Errno::ENOSYS | Errno::EPERM) => otherwise(path),
         Err(error) => Err(error.into()),
     }
@@ -283,7 +284,8 @@ pub(super) fn link_at(
     shown: &Path,
 ) -> io::Result<Option<PathBuf>> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    // The same handle is used for owner and target, so that both belong to the same link.
+    // Read the owner and the target through one handle, so that nobody can swap the link between
+    // the two reads.
     let handle = openat(dir, name, flags, Mode::empty())?;
     let found = fstat(&handle)?;
     if SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT != SFlag::S_IFLNK {
@@ -301,14 +303,14 @@ pub(super) fn link_at(
     Ok(Some(target))
 }
 
-/// Whether only root and the agent's user can have made this link in this directory.
+/// Whether this link can be trusted: only root or the agent's user can have created it.
 fn counts(link: &FileStat, directory: &FileStat, us: u32) -> bool {
     let ours = |owner: u32| owner == 0 || owner == us;
     ours(link.st_uid) || (ours(directory.st_uid) && directory.st_mode & OTHERS_WRITE == 0)
 }
 
-/// A temporary file that later replaces another file. It is removed if it is dropped before the
-/// replacement.
+/// A temporary file that later replaces another file. If this value is dropped before the
+/// replacement, the temporary file is removed.
 pub(super) struct Temporary<'a> {
     dir: BorrowedFd<'a>,
     pub(super) name: PathBuf,
@@ -378,7 +380,7 @@ impl<'a> Temporary<'a> {
         // Owner and mode are set first, because the content may be secret.
         io::copy(&mut new, &mut old)?;
         old.set_len(wanted.len())?;
-        // The old content is lost, so wait until the new content is on the disk.
+        // The old content was overwritten in place, so wait until the new content is on the disk.
         old.sync_all()
     }
 }
@@ -412,7 +414,7 @@ pub(super) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
 }
 
 /// Resolves the symbolic links in a path one by one, and returns the resulting path after each
-/// step. To watch the path, the caller must watch these paths, too.
+/// step. A caller that watches `path` must also watch all returned paths.
 pub(crate) fn led_to(path: &Path) -> Vec<PathBuf> {
     let (mut all, mut path) = (Vec::new(), path.to_path_buf());
     while all.len() < LINKS_MAX {
@@ -458,7 +460,8 @@ mod tests {
         assert_eq!(led_to(&dir.join("round")).len(), LINKS_MAX);
     }
 
-    /// Both methods of opening a directory must give the same result.
+    /// Opens a directory in both ways: with one system call, and part by part. The results must
+    /// agree.
     fn both(path: &Path) -> [io::Result<OwnedFd>; 2] {
         [directory(path), walk(path, passage() | OFlag::O_NOFOLLOW)]
     }
@@ -534,7 +537,7 @@ mod tests {
         }
     }
 
-    /// Needs a user who may change the owner of links.
+    /// This test needs the permission to change the owner of a link.
     #[test]
     fn link_of_another_user_is_reported_with_its_owner() {
         if !Uid::effective().is_root() {

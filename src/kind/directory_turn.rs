@@ -1,15 +1,16 @@
 //! Lets one thread at a time change a directory.
 //!
-//! The kernel also locks the directory, but threads that wait for the kernel's lock keep a
-//! processor busy. A thread that has waited too long proceeds anyway, so that a thread that hangs
-//! in a directory does not block the others.
+//! The kernel has its own lock for each directory, but threads that wait for that lock spin and
+//! waste processor time. The wait in this module has a timeout, after which the thread continues
+//! without the lock. So one hanging thread cannot block all other threads.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// How long a thread waits for its turn. This is many times longer than a normal turn.
+/// How long a thread waits for a directory's lock. Threads normally hold the lock for a small
+/// fraction of this time.
 const PATIENCE: Duration = Duration::from_millis(10);
 
 /// One lock ("turn") for each directory that is in use. Clones share the locks.

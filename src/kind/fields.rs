@@ -1,8 +1,8 @@
 //! Reads typed fields when a resource is built, and formats error messages that several kinds
 //! share.
 //!
-//! A value whose type differs from the field table counts as absent. The code that created the
-//! fields has already checked the types.
+//! A field counts as absent if its value does not have the type that the kind declares. The code
+//! that created the fields has already checked the types.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -41,7 +41,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["input"],
-    // The kind is powerful because it can read every file that the agent can read.
+    // Collecting this kind is dangerous, because it can read every file that the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,

@@ -75,8 +75,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(format!("the key `{key}`{own}"))
 }
 
-/// The settings that can conflict with other resources. With `skiplessthan` there are none, because
-/// the value only grows.
+/// The settings that can conflict with other resources. A resource with `skiplessthan` never
+/// conflicts, because it only raises the stored value.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -98,8 +98,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Kv { key, value, mapped, skip }) as Arc<dyn Resource>)
 }
 
-/// The key in the store, and whether it is per host (`mapped`). The host name that ends a per-host
-/// key is not included.
+/// The key in the store, and whether each host has its own value (`mapped`). For a `mapped` key,
+/// the caller must append the host name.
 fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     let key = reader.text("key").unwrap_or(id.name());
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
@@ -142,7 +142,7 @@ fn number(text: &str) -> Option<i64> {
 
 #[derive(Debug)]
 struct Kv {
-    /// The full key, without the host name at the end of a mapped key.
+    /// The key in the store. With `mapped`, each run appends the host name to it.
     key: String,
     value: Option<String>,
     mapped: bool,
@@ -160,8 +160,9 @@ enum Action {
 /// The result of one read and write.
 enum Tried {
     Done(Outcome),
-    /// The key changed between the read and the write. If the request was sent twice, the first
-    /// request may have made this change; the text then describes the write.
+    /// The store rejected the write, because the key changed after the read. If the write request
+    /// was sent twice, its first copy may have caused that change. In that case, the string
+    /// describes the write.
     Refused(Option<String>),
 }
 
@@ -207,8 +208,9 @@ impl Kv {
         let mut unsure = None;
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
-                // The key is already right. If the previous write was sent twice and then rejected,
-                // its first request succeeded, so report that change.
+                // The key already has the wanted value. `unsure` is set if the previous attempt
+                // sent its write twice and the second copy was rejected. The first copy then made
+                // the change, so report it.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }
@@ -257,8 +259,8 @@ impl Kv {
 #[async_trait]
 impl Resource for Kv {
     fn watches(&self) -> Vec<Watch> {
-        // The host name is unknown here. So a mapped key watches the entries of all hosts. This is
-        // cheap, because the entries are few and seldom change.
+        // The host name is unknown here, so a resource with `mapped` watches the entries of all
+        // hosts. This is cheap, because the entries are few and seldom change.
         vec![Watch::Key(if self.mapped { format!("{}/", self.key) } else { self.key.clone() })]
     }
 

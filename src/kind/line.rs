@@ -57,7 +57,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
-    // The kind is powerful because it can edit any file, for instance `/etc/passwd`.
+    // Collecting this kind is dangerous, because it can edit any file, for instance `/etc/passwd`.
     power: Power::Powerful,
     inverse,
     keeps,
@@ -147,7 +147,8 @@ struct Line {
     wanted: Wanted,
 }
 
-/// The content of a file, with data that shows whether the file was replaced or rewritten.
+/// The content of a file and its metadata. Comparing two such values shows whether the file was
+/// replaced or rewritten between two reads.
 #[derive(PartialEq, Eq)]
 struct Held {
     bytes: Vec<u8>,

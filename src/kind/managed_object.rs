@@ -9,7 +9,7 @@ pub enum Aspect {
     Whole(String),
     /// Where the complete content comes from. The content itself is unknown until a run reads it.
     Made(String),
-    /// Whether the content includes this line.
+    /// A line, and whether the content must include it.
     Part(String, bool),
     /// Another attribute, by field name.
     Attribute(&'static str, String),
@@ -42,7 +42,8 @@ fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
         (Whole(a), Whole(b)) | (Made(a), Made(b)) => (a != b).then_some("content"),
         (Whole(_), Made(_)) | (Made(_), Whole(_)) => Some("content"),
         (Part(a, there), Part(b, other)) => (a == b && there != other).then_some("`state`"),
-        // The complete content replaces lines that other resources add.
+        // A resource that sets the whole content would undo a `line` resource that disagrees with
+        // this content.
         (Whole(all), Part(one, there)) | (Part(one, there), Whole(all)) => {
             (all.lines().any(|line| line == one) != *there).then_some("content")
         }

@@ -57,7 +57,8 @@ pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
 
-/// The type of a field. Scalars are read from the raw text of the file.
+/// The type of a field. Scalars are parsed from their literal text in the graph file, according to
+/// this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
     /// Any scalar, as its raw text.
@@ -83,7 +84,7 @@ pub struct FieldDef {
     pub doc: &'static str,
 }
 
-/// How much a resource of a kind can do to a host that collects it.
+/// How much harm a resource of this kind could do to a host that collects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Power {
     /// Changes nothing on the machine.
@@ -100,7 +101,7 @@ pub enum Power {
 pub struct FieldError {
     /// The field with the mistake, or `None` if the mistake concerns the whole resource.
     pub field: Option<&'static str>,
-    /// The problem, lower case.
+    /// A description of the problem, in lower case.
     pub message: String,
     /// Advice on how to fix the mistake.
     pub help: Option<String>,
@@ -130,7 +131,8 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// A kind that changes nothing, sends nothing, and uses the default for everything else.
+    /// Creates a kind with default properties: it changes nothing on the machine and sends no
+    /// values.
     pub(crate) const fn new(name: &'static str, fields: &'static [FieldDef], build: Build) -> Self {
         Kind {
             name,
@@ -165,8 +167,9 @@ impl Kind {
         self.sends
     }
 
-    /// Fields that name the location of a resource. They cannot be set with `recv`, because access
-    /// rights and automatic edges are derived from these fields before any resource has run.
+    /// The fields that say where a resource acts, such as `path`. They cannot receive values with
+    /// `recv`, because the agent derives access rights and automatic edges from them before any
+    /// resource runs.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
@@ -183,7 +186,7 @@ impl Kind {
         self.sealable
     }
 
-    /// The power that a resource of this kind has over a host that collects it.
+    /// How much harm a resource of this kind could do to a host that collects it.
     pub fn power(&self) -> Power {
         self.power
     }
@@ -194,9 +197,9 @@ impl Kind {
         (self.inverse)(fields)
     }
 
-    /// The object that a resource with these fields manages, unless the object is the path in
-    /// [`Resource::hints`]. When an export is withdrawn, the collecting host keeps the object as
-    /// long as another resource of this kind manages it.
+    /// The object that a resource manages, such as a store key. `None` if the resource manages only
+    /// the path in [`Resource::hints`]. When an export is withdrawn, the collecting host does not
+    /// remove an object that another resource of this kind still manages.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -212,8 +215,8 @@ impl Kind {
         (self.aspects)(id, fields)
     }
 
-    /// Advice for a resource that keeps changing: how to find or stop the other writer. `None` if
-    /// the wanted state depends on more than the fields, for instance for a copied file.
+    /// Advice for the user if another program or host keeps undoing the resource's changes. `None`
+    /// if repeated changes can have another cause, such as a changing source file.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -260,7 +263,8 @@ pub enum Watch {
     Command(Line),
 }
 
-/// The managed path of a resource, from which the graph derives automatic edges.
+/// The path that a resource manages. The graph uses it to order resources automatically, for
+/// example a directory before its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hints {
     /// The path that this resource manages, without a trailing slash.
@@ -294,14 +298,14 @@ pub struct Context {
     pub state_dir: Arc<Path>,
     /// Whether the run may make changes. Otherwise it only checks.
     pub apply: bool,
-    /// Whether a resource with a notifying edge to this one has changed.
+    /// Whether this run is a refresh: a resource that notifies this resource has changed.
     pub refresh: bool,
     /// Receives the values that the run sends to other resources.
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Announces files that the run moves into place, so that the resource does not react to its
-    /// own moves.
+    /// Tells the file watcher which files the run renames into place, so that these renames do not
+    /// trigger another run.
     pub mover: MoveAnnouncer,
     /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
@@ -312,7 +316,7 @@ pub struct Context {
     pub cancel: CancellationToken,
 }
 
-/// The values that one run sends, by key of [`Kind::sends`]. Other values are not sent.
+/// The values that one run sends to other resources. Only keys that [`Kind::sends`] lists are sent.
 #[derive(Clone, Debug, Default)]
 pub struct SentValues(Arc<Mutex<(Fields, Withheld)>>);
 
@@ -325,7 +329,8 @@ impl SentValues {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Records why the value under this key is not sent, in the form `is PROBLEM; NEXT STEP`.
+    /// Records why the value under this key is not sent. `why` follows the key in a message, so it
+    /// has the form `is PROBLEM; NEXT STEP`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }
@@ -345,8 +350,9 @@ impl SentValues {
     }
 }
 
-/// The normalized absolute paths that the resources of the graph manage. The list keeps a resource
-/// from removing the path of another resource. The list is computed when first needed.
+/// The normalized absolute paths that the resources of the graph manage. A resource checks this
+/// list so that it does not remove the path of another resource. The list is computed when first
+/// needed.
 #[derive(Clone)]
 pub struct PathsInGraph {
     paths: Arc<LazyLock<BTreeSet<PathBuf>, ManagedPaths>>,
@@ -376,8 +382,8 @@ impl PathsInGraph {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether it is certain that unlisted paths belong to no resource. If it is not certain,
-    /// existing files are not removed.
+    /// Whether the list is reliable (see [`PathsInGraph::as_sure`]). If it is unreliable, a purge
+    /// keeps the files that the directory contained before its first purge.
     pub fn is_sure(&self) -> bool {
         self.sure
     }
@@ -406,11 +412,13 @@ pub trait Resource: Send + Sync + Debug {
     /// The events to watch. Called when the resource starts, and again when it receives a new value
     /// from another resource.
     fn watches(&self) -> Vec<Watch>;
-    /// The managed path of a resource, from which the graph derives automatic edges.
+    /// The path that a resource manages. The graph uses it to order resources automatically, for
+    /// example a directory before its files.
     fn hints(&self) -> Hints {
         Hints::default()
     }
-    /// Whether a tick or an event counts as a change of the resource itself, as for timers.
+    /// Whether each watch event counts as a change of the resource. This is true for timers, where
+    /// each tick is a change.
     fn event_is_change(&self) -> bool {
         false
     }
@@ -424,7 +432,7 @@ pub trait Resource: Send + Sync + Debug {
     fn depends_on_labels(&self) -> bool {
         false
     }
-    /// Whether [`Resource::run`] blocks its thread instead of awaiting. Such a run returns
+    /// Whether [`Resource::run`] blocks its thread instead of awaiting. A blocking run must return
     /// immediately if it was cancelled before it started. Blocking runs share a small thread pool.
     fn blocks(&self) -> bool {
         false

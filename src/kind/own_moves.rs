@@ -1,26 +1,27 @@
 //! Tracks the files that runs have renamed into place. A resource ignores the inotify event for its
 //! own move, so that it does not mistake the move for a change by another program.
 //!
-//! A run announces a temporary name before it moves the file. Each announcement suppresses only one
-//! event, so that no other move is ignored. Other resources that watch the same path still get the
-//! event.
+//! Before a run renames a temporary file, it registers ("announces") the temporary name here. Each
+//! announcement suppresses only one event, so that no other move is ignored. Other resources that
+//! watch the same path still get the event.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The maximum number of announced moves, far more than the number of concurrent runs. At this
-/// limit, all announcements are dropped, so that announcements for removed watches do not pile up.
+/// The maximum number of announced moves. It is far above the number of concurrent runs. When the
+/// limit is reached, all announcements are dropped. Otherwise, announcements for watches that no
+/// longer exist would pile up.
 const ANNOUNCED_MAX: usize = 1024;
 
-/// The announced moves that the kernel has not reported yet. Clones share them.
+/// The agent's own file renames whose inotify events have not arrived yet. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub struct OwnMoves(Arc<Mutex<HashMap<OsString, u64>>>);
 
 impl OwnMoves {
-    /// Returns the watch that announced the move of this temporary name, and removes the
-    /// announcement.
+    /// Removes the announcement for this temporary name. Returns the ID of the watch that must
+    /// ignore the move.
     pub fn take(&self, temporary: &OsStr) -> Option<u64> {
         self.lock().remove(temporary)
     }
@@ -43,17 +44,17 @@ impl OwnMoves {
     }
 }
 
-/// Announces the moves of a run to the one watch that should ignore them.
+/// Registers the file renames of a run, so that the resource's own file watch ignores them.
 #[derive(Clone, Debug, Default)]
 pub struct MoveAnnouncer(Option<(OwnMoves, u64)>);
 
 impl MoveAnnouncer {
-    /// Creates an announcer for the watch with this ID.
+    /// Creates an announcer whose renames are ignored by the file watch with the ID `watch`.
     pub fn new(moves: OwnMoves, watch: u64) -> Self {
         MoveAnnouncer(Some((moves, watch)))
     }
 
-    /// Announces a move and performs it. If the move fails, the announcement is withdrawn.
+    /// Registers a rename and performs it. If the rename fails, the registration is removed again.
     pub fn announced<E>(
         &self,
         temporary: &Path,

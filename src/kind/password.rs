@@ -60,7 +60,7 @@ struct Password {
     id: ResourceId,
     length: usize,
     saved: bool,
-    /// The password, if `saved` is false. It then exists only in memory.
+    /// The generated password, if `saved` is false. Such a password is kept only in memory.
     made: Mutex<Option<String>>,
 }
 

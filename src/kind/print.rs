@@ -44,7 +44,7 @@ struct Print {
 
 impl Print {
     /// The line that this run prints, if any. Control characters are replaced, because the text may
-    /// come from another host and must not control this terminal.
+    /// come from another host and must not send escape sequences to the terminal.
     fn line(&self, cx: &Context) -> Option<String> {
         let tame = |c: char| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c };
         let said = cx.apply && (cx.refresh || !self.refresh_only);

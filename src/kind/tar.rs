@@ -58,7 +58,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["inputs"],
-    // The kind is powerful because it can read every file that the agent can read.
+    // Collecting this kind is dangerous, because it can read every file that the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,
@@ -94,12 +94,12 @@ fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<O
     for path in paths {
         let shown = path.display().to_string();
         let Some(name) = path.file_name().map(OsString::from) else {
-            let message = format!("`inputs` has `{shown}`, whose path does not end in a name");
-            reader.refuse("inputs", message, "list the files and directories in it");
+            let message = format!("the path `{shown}` in `inputs` does not end in a file name");
+            reader.refuse("inputs", message, "list the entries of that directory instead");
             continue;
         };
         if path == archive {
-            let message = format!("`inputs` has `{shown}`, the archive itself");
+            let message = format!("`inputs` lists `{shown}`, which is the archive itself");
             reader.refuse("inputs", message, "remove it from the list");
         } else if inputs.contains_key(&name) {
             let message = format!("two `inputs` have the name `{}`", name.display());
@@ -253,7 +253,7 @@ impl Resource for Tar {
             // real run.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
-                let words = format!("made of {}, which does not exist yet", path.display());
+                let words = format!("written from {}, which does not exist yet", path.display());
                 return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };
@@ -361,7 +361,7 @@ mod tests {
         assert_eq!(fs::metadata(&archive).unwrap().mode() & 0o7777, 0o600);
     }
 
-    /// Needs a user who may change the owner of links.
+    /// This test needs the permission to change the owner of a link.
     #[tokio::test]
     async fn input_behind_a_link_of_another_user_is_rejected() {
         if !nix::unistd::geteuid().is_root() {

@@ -48,7 +48,7 @@ const SENDS: &[FieldDef] = &[
     field("answer", FieldType::Int, "always 42"),
 ];
 
-/// Number fields with a smaller range than 64 bits.
+/// The allowed range of each integer field that has fewer than 64 bits.
 const RANGES: [(&str, i64, i64); 8] = [
     ("int8", i8::MIN as i64, i8::MAX as i64),
     ("int16", i16::MIN as i64, i16::MAX as i64),

@@ -10,7 +10,8 @@ use async_trait::async_trait;
 use super::{Context, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
-/// The substitute for a resource whose `field` waits for `from` to send the value `key`.
+/// Creates the substitute for a resource that waits for a value. The resource `from` has not yet
+/// sent its value `key`, which should fill `field`.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
@@ -19,8 +20,8 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why })
 }
 
-/// The substitute for a resource whose sender `from` cannot send the value `key`. `why` is the
-/// reason.
+/// Like [`unfilled`], for the case that the resource `from` cannot send its value `key`. `why`
+/// gives the reason.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     Arc::new(Unfilled { why: format!("`{field}` comes from {from}, whose `{key}` {why}") })
 }

@@ -1,6 +1,7 @@
-//! Checks fields from other hosts before they become a resource on this host. Risky effects need a
-//! consent, which is an entry in the rule's `allow` list. Each field must have the right type, and
-//! paths must stay inside the rule's directory. The checks never change a value to make it fit.
+//! Checks fields from other hosts before they become a resource on this host. A field with a risky
+//! effect needs an entry in the rule's `allow` list (a "consent"). Each field must have the right
+//! type, and paths must stay inside the rule's directory. An invalid value is rejected, never
+//! corrected.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
     }
 }
 
-/// Rejects the mode, owner and group that an export sets for the rule's own directory.
+/// Fails if an export sets the mode, owner or group of the rule's directory `within` itself.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {
@@ -136,8 +137,8 @@ pub(super) fn consent_to_kind(
     }
 }
 
-/// Checks that the rule's `allow` list permits the effects of these fields. `given` are the fields
-/// that the exporting host chose, `whole` are all fields.
+/// Checks that the rule's `allow` list permits the effects of these fields. `given` holds only the
+/// fields that the exporting host chose. `whole` holds all fields.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
     kind: &str,

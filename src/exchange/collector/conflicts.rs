@@ -1,6 +1,6 @@
-//! Resolves conflicts among collected resources, and between them and the resources of the local
-//! graph file. If exporting hosts disagree and the rule names no winner, the resource that was
-//! applied before stays.
+//! Resolves conflicts between two collected resources, or between a collected resource and a
+//! resource of the local graph file. If exporting hosts disagree and the rule chooses no winner,
+//! this host keeps the version that it applied before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,15 +14,15 @@ use crate::ident::HostName;
 use crate::spec::Fields;
 use crate::spec::rule::{Conflict, label};
 
-/// The winning candidate for one resource identity on this host.
+/// The candidate that won among all candidates with the same kind and name.
 struct ChosenCandidate {
     collected: Collected,
     target: Option<PathBuf>,
 }
 
-/// Returns the resources that win, and adds the other exports to `held`. The returned boolean is
-/// true if a conflict blocks an export that may have been applied before. `candidates` are sorted
-/// by identity.
+/// Returns the resources that win their conflicts, and adds the losing exports to `held`. Also
+/// returns whether a conflict blocks an export that this host may have applied before. `candidates`
+/// must be sorted by kind and name.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -58,9 +58,9 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
     Some(HeldExport { id, from: others, code, message })
 }
 
-/// Merges equal candidates into one resource. If they differ and the rule names no winner, the
-/// resource that was applied before stays while a host still exports it. The other candidates are
-/// not applied.
+/// Makes one resource from candidates with the same kind and name. If their fields differ, the
+/// rule's `conflict` setting chooses the winner. Without a winner, this host keeps the version that
+/// it applied before, as long as some host still exports that version.
 fn among_exporters(
     group: &[Candidate],
     applied: &[Collected],
@@ -88,7 +88,7 @@ fn among_exporters(
     Some(winner(kept, group))
 }
 
-/// The candidate that wins by the `conflict` setting of the rule.
+/// The candidate that the rule's `conflict` setting chooses, if any.
 fn chosen(group: &[Candidate]) -> Option<&Candidate> {
     let rule = group.first()?.rule.as_ref()?;
     if !group.iter().all(|one| one.is_of(&rule.declared)) {
@@ -96,8 +96,8 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
     }
     match &rule.declared.conflict {
         Conflict::Hold => None,
-        // If two candidates have the same revision, the first host wins, so that all collecting
-        // hosts agree.
+        // If two candidates have the same revision, the first in the sorted list wins. All
+        // collecting hosts therefore choose the same winner.
         Conflict::Newest => group.iter().rev().max_by_key(|one| one.revision),
         Conflict::Prefer(_) => {
             let globs = rule.preferred.as_ref()?;
@@ -106,14 +106,14 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
             let best = group.iter().filter_map(rank).min()?;
             let mut ranked = group.iter().filter(|one| rank(one) == Some(best));
             let first = ranked.next()?;
-            // If several candidates have the same preference, none of them wins unless their fields
-            // are equal.
+            // If several candidates share the best rank, there is a winner only if their fields are
+            // equal.
             ranked.all(|one| one.fields == first.fields).then_some(first)
         }
     }
 }
 
-/// The part of a message that names the rules which selected these candidates.
+/// The end of a conflict message. It names the rules that selected these candidates.
 fn suffix(group: &[Candidate]) -> String {
     let rules: BTreeSet<&str> =
         group.iter().filter_map(|one| Some(&*one.rule.as_ref()?.declared.id)).collect();

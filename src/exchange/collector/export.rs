@@ -1,5 +1,6 @@
-//! One export as the rules see it, and the candidate that a rule makes from it. Sealed (encrypted)
-//! fields cannot be used in conditions, names or paths, because those appear in messages.
+//! The input and the output of a collect rule: an export, and the candidate resource that the rule
+//! makes from it. Conditions, names and paths appear in messages, so they cannot use sealed
+//! (encrypted) fields.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use crate::kind::Kind;
 use crate::matching::{Subject, ThisHost, Vars};
 use crate::spec::{Fields, FullRule, Meta};
 
-/// One export with everything that is known about it.
+/// One export, with the facts about its host and the decision of the export policy.
 pub(super) struct OfferedExport<'a> {
     pub(super) kind: &'static Kind,
     pub(super) export: &'a Export,
@@ -43,8 +44,8 @@ pub(super) fn opened(
 /// The values that templates can use, with and without the sealed fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// The values including the decrypted fields. Only templates for secret fields, which are never
-    /// printed, may use them.
+    /// The values including the decrypted fields. A template may use them only if it sets a secret
+    /// field, because secret fields are never printed.
     pub(super) opened: Option<Vars<'a>>,
 }
 
@@ -110,13 +111,13 @@ pub(super) struct Candidate {
     pub(super) from: Vec<HostName>,
     pub(super) fields: Fields,
     pub(super) meta: Arc<Meta>,
-    /// The resource that its kind built from the fields.
+    /// The resource that was built from `fields`.
     pub(super) built: Built,
     /// The path that the resource manages. No two resources may manage the same path.
     pub(super) target: Option<PathBuf>,
     /// The directory that the resource's paths must stay inside.
     pub(super) within: Option<Arc<Path>>,
-    /// The rule that selected the export. `None` for a legacy rule.
+    /// The rule that selected the export. `None` for a legacy rule (in mgmt's format).
     pub(super) rule: Option<Arc<CompiledRule>>,
     pub(super) revision: i64,
 }

@@ -27,8 +27,8 @@ pub(super) fn all(
     for (rule, exports) in context.rules.all.iter().zip(exports) {
         let Rule::Full(rule) = rule else { continue };
         let Some(fields) = &rule.gather else { continue };
-        // After a start, wait until all exports have been read. A resource made from only some of
-        // them would be wrong.
+        // After the agent starts, wait until all exports have been read. A resource made from only
+        // some of them would be wrong.
         if !context.known.once {
             candidates.extend(hold::last_set(context, rule));
             continue;
@@ -36,8 +36,8 @@ pub(super) fn all(
         match one(context, rule, fields, exports) {
             Ok(candidate) => candidates.push(candidate),
             Err(reason) => {
-                // Keep the previous resource after a template error or an invalid field. Drop it
-                // after other errors, such as a forbidden path.
+                // Keep the previous resource after a template error or an invalid field. Drop the
+                // resource after any other error, such as a forbidden path.
                 if matches!(reason.code, ReasonCode::Xc05 | ReasonCode::Xc07) {
                     candidates.extend(hold::last_set(context, rule));
                 }
@@ -143,7 +143,8 @@ fn make(
     Ok((fields, built, target))
 }
 
-/// The values that templates can use for all these exports, with and without the sealed fields.
+/// The values of these exports for use in templates: one version with the sealed fields, and one
+/// without.
 fn seen<'a>(
     context: &'a Context<'_>,
     exports: &[&'a Export],

@@ -17,8 +17,8 @@ use crate::kind::{self, Kind, Power};
 use crate::spec::rule::{Consent, Expect, Gone, Wait};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// How long a rule keeps its last set after it has lost more exports than `max_drop` allows. The
-/// rule's `hold` setting overrides this default.
+/// How long a rule keeps its previous resources after it has lost more exports than `max_drop`
+/// allows. The rule's `hold` setting overrides this default.
 const HOLD: Duration = Duration::from_secs(600);
 
 /// The state of each rule, by its ID.
@@ -30,8 +30,9 @@ struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
     drop: SuddenDrop,
-    /// The set that a rule with `wait` applied last. It is `None` until all exports are known, and
-    /// after the program or the site has changed. While it is `None`, the rule does not wait.
+    /// The exports that a rule with `wait` applied last. `None` until all exports are known, and
+    /// again after the graph file or the site settings have changed. `None` means that the rule
+    /// applies changes without waiting.
     settled: Option<Settled>,
 }
 
@@ -39,9 +40,9 @@ struct Hold {
 /// deliberate withdrawal.
 #[derive(Clone, Default)]
 struct SuddenDrop {
-    /// The number of exports when the set was last applied.
+    /// The number of exports that the rule last accepted.
     good: usize,
-    /// When the rule stops keeping its last set.
+    /// The time at which the rule accepts the drop and stops keeping its previous resources.
     until: Option<Duration>,
     /// Whether an operator has allowed the drop with `quorate collect accept`.
     accepted: bool,
@@ -60,7 +61,7 @@ struct Change {
     /// The times of the first and of the last change.
     first: Duration,
     last: Duration,
-    /// When the changes are applied.
+    /// The time at which the rule will apply the changes.
     due: Duration,
 }
 
@@ -73,8 +74,8 @@ impl Holds {
         })
     }
 
-    /// Forgets the state of each rule that was removed, or edited to select different exports.
-    /// After any other edit of the graph file, a rule still keeps its last set.
+    /// Forgets the state of rules that were removed or that now select different exports. All other
+    /// rules keep their state when the graph file is edited.
     pub(super) fn keep_same(&mut self, rules: &[CollectRule]) {
         let is_same = |before: &FullRule, rule: &CollectRule| match rule {
             CollectRule::Full(rule) => before.takes_as(rule),
@@ -95,12 +96,13 @@ impl Holds {
         }
     }
 
-    /// Whether a rule keeps its last set after a sudden drop.
+    /// Whether the rule is keeping its previous resources because many exports suddenly
+    /// disappeared.
     pub(super) fn keeps(&self, rule: &str) -> bool {
         self.0.get(rule).is_some_and(|hold| hold.drop.until.is_some())
     }
 
-    /// The earliest time at which a rule stops keeping its last set or stops waiting.
+    /// The earliest time at which the `hold` or `wait` period of any rule ends.
     pub(super) fn next_look(&self, now: Duration) -> Option<Duration> {
         let until = self.0.values().filter_map(|hold| hold.drop.until);
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
@@ -116,8 +118,8 @@ impl Holds {
         changes.map(|change| change.due).filter(move |due| *due > now)
     }
 
-    /// For each rule that `wait` currently delays, returns the previous exports, which stay
-    /// applied. The key is the index of the rule.
+    /// Finds the rules that are delaying changes because of `wait`. Maps the index of each such
+    /// rule to its previous exports, which stay applied during the delay.
     pub(super) fn waiting(
         &mut self,
         context: &Context<'_>,
@@ -144,7 +146,7 @@ impl Holds {
     }
 
     /// Checks the number of exports of each rule, given in `counts`. If the number violates
-    /// `expect`, the rule keeps its last set. Returns whether any rule was affected.
+    /// `expect`, the rule keeps its previous resources. Returns whether any rule was affected.
     pub(super) fn expect(
         &mut self,
         context: &Context<'_>,
@@ -179,8 +181,8 @@ impl Holds {
 }
 
 impl SuddenDrop {
-    /// Checks for a sudden drop. If the drop to `count` is too large, returns the limit as text for
-    /// the message.
+    /// Checks whether the number of exports has dropped by more than `max_drop` percent. If so,
+    /// returns the required minimum as text for a message.
     fn violated(&mut self, expect: Expect, count: usize, now: Duration) -> Option<String> {
         let percent = usize::from(expect.max_drop?);
         let hold = expect.hold.map_or(HOLD, Duration::from_secs);
@@ -224,7 +226,7 @@ impl Settled {
     }
 }
 
-/// Whether two sets have the same content, regardless of when it was written.
+/// Whether two lists of exports have the same content. Their store revisions are ignored.
 fn same(one: &[Judged], other: &[Judged]) -> bool {
     let alike = |((a, _), (b, _)): (&Judged, &Judged)| {
         Arc::ptr_eq(a, b)
@@ -267,8 +269,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether an operator has decommissioned all hosts that export this resource, or denied their
-/// exports. The policy applies to exported names, so it is not checked if the rule chose the name.
+/// Whether every host that exports this resource is decommissioned or denied by the export policy.
+/// The policy matches the name of an export. So the policy is skipped if the rule gives the
+/// resource another name.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -303,8 +306,9 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
         && (!powerful || declared.allow.contains(&Consent::Power))
 }
 
-/// For rules with `gone: freeze`, keeps resources whose exports have disappeared. A resource is not
-/// kept if it is now rejected because of its path, a missing `allow` entry or the policy.
+/// For rules with `gone: freeze`, keeps resources whose exports have disappeared. Does not keep a
+/// resource that is now rejected for a forbidden path, for a missing `allow` entry, or by the
+/// export policy.
 pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {

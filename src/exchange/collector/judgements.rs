@@ -13,7 +13,7 @@ use crate::kind;
 use crate::matching::is_among;
 use crate::spec::rule::Own;
 
-/// The result for one export, independent of all other exports.
+/// The result of the rules for one export, before conflicts with other exports are resolved.
 pub(super) enum Verdict {
     /// Selected by the rule with this index.
     Taken(usize, Candidate),
@@ -57,8 +57,8 @@ impl Judgements {
         let mut known = self.0[between.clone()].iter().cloned().peekable();
         let mut judged = 0;
         let new = exports[head..exports.len() - tail].iter().map(|export| {
-            // Both lists are sorted by address. Unsorted lists would only cause needless calls of
-            // `judge`.
+            // Both lists are sorted by address. With unsorted lists, the result would still be
+            // correct, but `judge` would be called more often.
             while known.next_if(|(old, _)| old.address < export.address).is_some() {}
             known.next_if(|(old, _)| Arc::ptr_eq(old, export)).unwrap_or_else(|| {
                 judged += 1;
@@ -87,8 +87,8 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Groups the verdicts by their result. A rule that waits for more changes keeps its earlier
-    /// exports.
+    /// Groups the verdicts by their result. For a rule that is delaying changes because of `wait`,
+    /// uses the earlier verdicts in `waiting`.
     pub(super) fn of(
         rules: usize,
         judged: &'a [Judged],
@@ -137,14 +137,14 @@ impl Context<'_> {
         };
         let listens = self.rules.all.iter().any(|rule| rule.listens_to(&address.channel));
         let Some(kind) = kind::find(&address.kind).filter(|_| listens) else {
-            trace.say("rules", "none selects its channel and kind");
+            trace.say("rules", "no rule selects its channel and kind");
             return match listens {
                 true => ignored(ReasonCode::Xc12, "unknown kind; ignored"),
                 false => Vec::new(),
             };
         };
         if !self.rules.all.iter().any(|rule| rule.covers(&address.channel, &address.kind)) {
-            trace.say("rules", "none selects its channel and kind");
+            trace.say("rules", "no rule selects its channel and kind");
             return Vec::new();
         }
         let host_labels = self.labels_of(&address.from);

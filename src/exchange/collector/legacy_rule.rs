@@ -1,6 +1,7 @@
 //! Legacy rules: collect rules in mgmt's format. All rules for one resource kind are merged, and
-//! the last non-empty `pattern` wins. Unlike mgmt, quorate rejects powerful kinds such as `exec`,
-//! and paths outside the `pattern` directory.
+//! the last non-empty `pattern` wins. Unlike in mgmt, these rules cannot collect kinds that run
+//! programs or change the system, such as `exec`. They also reject paths outside the `pattern`
+//! directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use crate::spec::{CollectRule, Value};
 #[derive(PartialEq)]
 pub(super) struct MergedRule {
     kind: String,
-    /// The directory that replaces the exported directory of a file.
+    /// The directory for collected files. It replaces the directory in the exported path.
     pattern: Option<String>,
-    /// The rule is not valid and selects nothing.
+    /// Whether the rule is invalid. An invalid rule selects nothing.
     refused: bool,
 }
 
@@ -65,8 +66,8 @@ pub(super) fn one_per_kind<'a>(
     merged
 }
 
-/// Why a pattern is not valid. The YAML reader rejects such patterns too, but a program can also be
-/// built without YAML.
+/// Why a pattern is not valid. The YAML reader rejects such patterns too, but other code can
+/// construct rules without that reader.
 fn bad_pattern(pattern: &str) -> Option<&'static str> {
     if !pattern.ends_with('/') {
         Some("pattern must end in \"/\"")

@@ -1,6 +1,6 @@
 //! The collector decides which exports become resources of this host. [`Collector::step`] takes the
-//! exports, the rules of the graph file and the settings of the site. It returns the resources, and
-//! a reason for each export that is not applied.
+//! exports, the rules of the graph file and the site settings (host labels and export policy). It
+//! returns the resources, and a reason for each export that is not applied.
 //!
 //! In one step, the collector:
 //! - compiles the rules that have changed
@@ -12,8 +12,8 @@
 //! - adds the edges of the rules ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
-//! export. Legacy rules (in mgmt's format) for the same kind are merged into the first such rule. A
-//! bad export affects only its own resource.
+//! export. Legacy rules (in mgmt's format) for the same kind act as one rule, at the position of
+//! the first of them. A bad export affects only its own resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -63,10 +63,10 @@ pub struct Input<'a> {
     pub site: &'a Arc<Site>,
     /// All live exports, sorted by address.
     pub exports: &'a [Arc<Export>],
-    /// Whether `exports` contains everything that the rules select from.
+    /// Whether `exports` is complete for all channels and kinds that the rules use.
     pub known: KnownExports,
-    /// The collected resources that this host applies now. If exporting hosts conflict, these
-    /// resources stay unchanged.
+    /// The collected resources that this host applies now. If two hosts export conflicting versions
+    /// of a resource, the version in this list stays.
     pub applied: &'a [Collected],
     /// Resources that were removed since the previous step because no host exports them any more.
     pub removed: &'a [ResourceId],
@@ -76,7 +76,7 @@ pub struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// The input for a host that has not applied anything yet, when all exports can be read.
+    /// Creates the input for a host that can read all exports and has not applied any yet.
     pub fn new(
         program: &'a Arc<Program>,
         me: &'a ThisHost,
@@ -88,18 +88,19 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Whether this host knows all exports that the rules select from.
+/// Whether this host has read all exports in the channels and kinds that its rules use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownExports {
-    /// All exports are known now. A missing export was therefore withdrawn.
+    /// Whether the list of exports is complete now. If so, an export that is missing from the list
+    /// was withdrawn.
     pub now: bool,
-    /// All exports have been read at least once, perhaps in an earlier run of the agent.
+    /// Whether all exports have been read at least once, possibly before the agent restarted.
     pub once: bool,
 }
 
 impl Default for KnownExports {
-    /// The default suits exports that were read from a file: a missing export was not necessarily
-    /// withdrawn.
+    /// The default is meant for exports that were read from a file. An export that is missing from
+    /// the file may still exist in the store.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
@@ -108,24 +109,25 @@ impl Default for KnownExports {
 /// Keeps the results of earlier steps, so that the cost of a step depends only on the changes.
 #[derive(Clone, Default)]
 pub struct Collector {
-    /// The program of the last step.
+    /// The parsed graph file of the last step.
     program: Weak<Program>,
-    /// The host and the site in the last step.
+    /// This host's identity and the site settings in the last step.
     place: Option<(ThisHost, Arc<Site>)>,
-    /// The part of the program that applies on this host. `None` if the whole program applies.
+    /// The part of the graph file that applies on this host. `None` if the whole file applies.
     program_here: Option<Arc<Program>>,
     rules: Arc<Rules>,
     judgements: Judgements,
     holds: Holds,
-    /// The resources of the graph file, computed at the first use.
+    /// The resources of the graph file and the objects that they manage. Computed on first use.
     occupied: Arc<OnceLock<Occupied>>,
-    /// Resources of earlier agent runs that must be removed when no host exports them any more.
+    /// Resources that were collected before the agent restarted. They must be removed when no host
+    /// exports them any more.
     pending_removals: Vec<Collected>,
 }
 
 impl Collector {
-    /// Creates a collector. `pending_removals` are resources that earlier agent runs created. The
-    /// collector removes them when no host exports them any more.
+    /// Creates a collector. `pending_removals` are resources that were collected before the agent
+    /// restarted. The collector removes them when no host exports them any more.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -163,8 +165,8 @@ impl Collector {
         self.holds.keeps(rule)
     }
 
-    /// The part of the program that applies on this host. It omits resources and rules that exist
-    /// on other hosts only.
+    /// The part of the graph file that applies on this host. Resources and rules that are
+    /// restricted to other hosts are omitted.
     pub(crate) fn program_here(&self, program: &Arc<Program>) -> Arc<Program> {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
@@ -174,7 +176,8 @@ impl Collector {
         self.program = Arc::downgrade(program);
     }
 
-    /// Compiles new rules and discards results that depend on the previous program or site.
+    /// Compiles new rules and discards results that depend on the previous graph file or site
+    /// settings.
     fn compile(&mut self, input: &Input<'_>) {
         let Input { program, me, site, .. } = *input;
         let same_program = std::ptr::eq(self.program.as_ptr(), Arc::as_ptr(program));
@@ -191,8 +194,8 @@ impl Collector {
             return;
         }
         if !(same_program && same_host) {
-            // Keep only a weak pointer, so that an edit can change the program in place if it has
-            // no other owner.
+            // Keep only a weak pointer. A reload of the graph file can then change the `Program` in
+            // place, which is possible only while it has a single owner.
             self.program = Arc::downgrade(program);
             self.program_here = match program.on_host(me) {
                 Cow::Borrowed(_) => None,
@@ -228,7 +231,7 @@ fn compile_policy(policy: &Policy) -> Result<Judge, String> {
     policy.judge()
 }
 
-/// All rules of this host and the policy of the site, in compiled form.
+/// The collect rules of this host and the export policy, in compiled form.
 struct Rules {
     /// The rules, in the order of the graph file.
     all: Vec<Rule>,
@@ -319,7 +322,7 @@ struct Context<'a> {
     me: &'a ThisHost,
     site: &'a Site,
     rules: &'a Rules,
-    /// The graph file without the parts that exist on other hosts only.
+    /// The part of the graph file that applies on this host.
     program: &'a Program,
     occupied: &'a OnceLock<Occupied>,
     applied: &'a [Collected],

@@ -1,5 +1,5 @@
-//! The things that the graph file of this host manages: resource identities, paths, and other
-//! objects that only one resource can manage. Collected resources must not touch them.
+//! Lists everything that the local graph file manages: resource names, paths, and other objects
+//! such as store keys. Collected resources must not change any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use crate::ident::ResourceId;
 use crate::kind;
 use crate::spec::Fields;
 
-/// The resources of the file and the objects that they manage.
+/// The resources of the graph file and the objects that they manage.
 pub(super) struct Occupied {
     pub(super) fields: BTreeMap<ResourceId, Fields>,
     pub(super) targets: BTreeMap<PathBuf, ResourceId>,
@@ -27,8 +27,8 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// All objects that a resource with these fields manages. `built` is the resource that the kind
-    /// built from the fields, if any.
+    /// All objects that a resource with these fields manages. `built` may hold the already built
+    /// resource, which saves building it again.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {
@@ -63,8 +63,7 @@ impl Occupied {
         occupied
     }
 
-    /// Whether the file has a resource with this identity, or one that manages any of these
-    /// objects.
+    /// Whether the graph file declares the resource `id`, or manages any object in `subjects`.
     pub(super) fn has(&self, id: &ResourceId, subjects: &[Subject]) -> bool {
         let is_about = |subject: &Subject| match subject {
             Subject::Path(path) => self.targets.contains_key(path),

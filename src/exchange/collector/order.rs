@@ -1,6 +1,6 @@
-//! The edges of collect rules. They order the resources of a rule before or after other resources.
-//! If an edge of a rule would close a cycle, the rule makes no resources. All other resources still
-//! run.
+//! Adds the graph edges that collect rules declare. These edges make the collected resources run
+//! before or after other resources. If a rule's edges would create a cycle, the rule's resources
+//! are dropped. All other resources still run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,8 +91,8 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
     edges
 }
 
-/// The number of edges that the rule would add. It is the product of the resource counts at both
-/// ends, and exporting hosts can influence both counts.
+/// The number of edges that the rule would add. This is the number of the rule's resources times
+/// the number of resources that the rule refers to. Exporting hosts can increase both numbers.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
     made_by(&rule.id, resources).len().saturating_mul(others)
@@ -103,7 +103,7 @@ fn made_by<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     resources.iter().filter(mine).map(|one| &one.id).collect()
 }
 
-/// The resources that a reference stands for.
+/// The resources that a reference names: either one resource, or all resources of a rule.
 fn behind<'a>(reference: &'a Reference, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     match reference {
         Reference::Resource(id) => vec![id],
@@ -117,7 +117,8 @@ fn add(after: &mut Followers, edge: &EdgeSpec) {
     after.entry(edge.from.clone()).or_default().insert(edge.to.clone());
 }
 
-/// A path from `from` to `to` along the edges, including both.
+/// Finds a path along the edges that starts at `from` and ends at `to`. The result includes both
+/// ends.
 fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<ResourceId>> {
     let mut came: BTreeMap<&ResourceId, &ResourceId> = BTreeMap::new();
     let mut open = vec![from];
@@ -130,7 +131,7 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
                 last = before;
             }
             way.reverse();
-            // Start with the resource where the new edge would start.
+            // Move `to` to the front, so that the reported cycle begins with the new edge.
             way.rotate_right(1);
             return Some(way);
         }

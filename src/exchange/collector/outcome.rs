@@ -8,8 +8,8 @@ use crate::graph::{Collected, EdgeSpec};
 use crate::ident::{HostName, ResourceId};
 use crate::kind;
 
-/// Why an export was not applied as it is. The codes are a stable interface and must not be
-/// renumbered.
+/// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface
+/// and must not be renumbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReasonCode {
     /// Two hosts export the same kind and name with different values.
@@ -20,8 +20,7 @@ pub enum ReasonCode {
     Xc03,
     /// The path leaves the rule's directory.
     Xc04,
-    /// A template failed: it uses an undefined name or a wrong type, or exceeds its evaluation
-    /// limit.
+    /// A template failed because of an undefined name, a wrong type, or too much computation.
     Xc05,
     /// The export's kind or one of its fields needs an entry in the rule's `allow` list.
     Xc06,
@@ -29,7 +28,7 @@ pub enum ReasonCode {
     Xc07,
     /// More or fewer exports than the rule expects.
     Xc08,
-    /// An edge of the rule would close a cycle.
+    /// An edge of the rule would create a cycle.
     Xc09,
     /// The rule is not valid.
     Xc10,
@@ -39,12 +38,13 @@ pub enum ReasonCode {
     Xc12,
     /// The export is encrypted for other hosts only, or its decryption failed.
     Xc13,
-    /// The policy denies the export, its host is decommissioned, or its `to` excludes this host.
+    /// The export is excluded: the policy denies it, the exporting host is decommissioned, or the
+    /// export's `to` list omits this host.
     Xc14,
 }
 
 impl ReasonCode {
-    /// The number in the code.
+    /// The numeric part of the code, such as 5 for `XC05`.
     fn number(self) -> u8 {
         match self {
             ReasonCode::Xc01 => 1,
@@ -64,7 +64,8 @@ impl ReasonCode {
         }
     }
 
-    /// Whether this code degrades the agent's health, because an expected resource is missing.
+    /// Whether this code means that an expected resource is missing. The agent then reports its
+    /// health as degraded.
     pub fn degrades(self) -> bool {
         !matches!(
             self,
@@ -86,7 +87,7 @@ impl fmt::Display for ReasonCode {
 /// An export that was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeldExport {
-    /// The identity that the resource would have on this host.
+    /// The kind and name that the resource would have on this host.
     pub id: ResourceId,
     /// The hosts that export it.
     pub from: Vec<HostName>,
@@ -97,23 +98,25 @@ pub struct HeldExport {
 }
 
 impl HeldExport {
-    /// Whether the resource may have been applied here earlier and is still exported. Such a
-    /// resource must not be removed.
+    /// Whether this host may have applied an earlier version of the export. The export still
+    /// exists, so the resource from the earlier version must not be removed.
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
             // No agent publishes a name with control characters, so such an export was never
             // applied.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
-            // If only the record's format is unknown, an earlier version may have been applied. An
-            // export of an unknown kind was never applied.
+            // XC12 means an unknown kind or an unknown record format. An export of an unknown kind
+            // was never applied. An export of a known kind may have been applied in an older
+            // format.
             ReasonCode::Xc12 => kind::find(self.id.kind()).is_some(),
             _ => false,
         }
     }
 }
 
-/// The reason for an export that is not applied. `suffix` names the rule.
+/// Creates the entry for an export that is not applied. `suffix` ends the message and names the
+/// rule.
 pub(super) fn held(
     id: ResourceId,
     from: &HostName,
@@ -125,7 +128,8 @@ pub(super) fn held(
     HeldExport { id, from: vec![from.clone()], code, message }
 }
 
-/// The identity as text for a message. The name comes from another host, so it is escaped.
+/// The resource's kind and name, formatted for a message. The name comes from another host, so it
+/// is escaped.
 pub(super) fn subject(id: &ResourceId) -> String {
     format!("{}[{}]", shown(id.kind()), shown(id.name()))
 }
@@ -133,11 +137,11 @@ pub(super) fn subject(id: &ResourceId) -> String {
 /// The result of one step of the collector.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Collection {
-    /// The resources that this host should manage, sorted by identity.
+    /// The resources that this host should manage, sorted by kind and name.
     pub resources: Vec<Collected>,
-    /// The edges that the rules add between their resources and any others.
+    /// The graph edges that the collect rules declare.
     pub edges: Vec<EdgeSpec>,
-    /// The exports that are not applied, sorted by identity.
+    /// The exports that are not applied, sorted by kind and name.
     pub held: Vec<HeldExport>,
     /// All messages without duplicates, sorted: the messages in `held` and the warnings about
     /// rules.
@@ -147,10 +151,10 @@ pub struct Collection {
     pub is_withheld: bool,
     /// Whether a rule with `wait` is delaying changes.
     pub is_waiting: bool,
-    /// When the next step is due even if nothing changes. It uses the same clock as the `now`
-    /// argument of a step.
+    /// The time at which the caller must run the next step, even if no input changes. The clock is
+    /// the same as for the `now` argument of [`super::Collector::step`].
     pub next_look: Option<Duration>,
-    /// The resources that the next agent run must remove if no host exports them by then.
+    /// The resources that the agent must remove after a restart, if no host exports them by then.
     pub pending_removals: Vec<Collected>,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,

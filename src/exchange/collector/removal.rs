@@ -1,10 +1,12 @@
 //! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
 //! resource, the agent applies its inverse once, for example the same file with `state: absent`.
-//! The agent also removes resources that an earlier agent run created.
+//! The agent also removes resources that it created before a restart.
 //!
-//! A resource is not removed in these cases: not all exports are known, its export may exist but is
-//! not applied, another resource on this host manages the same object, or the rule no longer
-//! permits the resource.
+//! A resource is not removed in these cases:
+//! - This host has not read all exports yet.
+//! - The resource's export may still exist, but cannot be applied.
+//! - Another resource on this host manages the same object.
+//! - The rule no longer permits the resource.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,10 +25,10 @@ use crate::kind::{self, Kind};
 use crate::spec::rule::{Consent, Gone};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// For each resource that a rule with `gone: remove` no longer produces, adds the inverse resource,
-/// which removes it. `resources` must be sorted by identity and stays sorted. `pending` holds
-/// resources of earlier agent runs. Resources that no longer need a removal are deleted from
-/// `pending`.
+/// Removes each resource that a rule with `gone: remove` no longer produces, by adding its inverse
+/// to `resources`. `resources` must be sorted by kind and name, and stays sorted. `pending` lists
+/// the resources from before the agent restarted. This function drops the entries of `pending` that
+/// no longer need a removal.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -86,8 +88,8 @@ fn of_this_run(
     }
 }
 
-/// The resources in `pending` that must be removed now. Once all exports are known, resources that
-/// no longer need a removal are deleted from `pending`.
+/// The resources in `pending` that must be removed now. If all exports are known, also drops the
+/// entries of `pending` that no longer need a removal.
 fn of_earlier_runs(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -107,7 +109,7 @@ fn of_earlier_runs(
         let Some((rule, kind)) = found.filter(|_| !there.contains(&one.id)) else {
             return stays;
         };
-        // Skip a resource that the current agent run has created or is removing.
+        // Skip a resource that is in the current graph. `of_this_run` handles it.
         if applied.contains(&one.id) {
             return true;
         }
@@ -133,7 +135,7 @@ fn opposite(one: &Collected, fields: Fields) -> Collected {
 enum Removal {
     /// The collector stops managing the resource and never removes it.
     Forgotten,
-    /// The resource stays unchanged until it is clear whether its export still exists.
+    /// The resource stays unchanged until this host knows whether the export still exists.
     Stays,
     Goes,
 }
@@ -149,7 +151,7 @@ fn removal(
     if !permits(rule, kind, one) {
         return Removal::Forgotten;
     }
-    // A removal that has started continues.
+    // Finish a removal that has already started.
     if one.gone {
         return Removal::Goes;
     }
@@ -160,8 +162,9 @@ fn removal(
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
-            // The resource may come from this export, under a name that the rule chose. A missing
-            // `allow` entry or decryption key must not cause a removal.
+            // The rule may have renamed this export, so the resource could come from it even if the
+            // names differ. Do not remove a resource just because an `allow` entry or a decryption
+            // key is missing.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
             // The export is not meant for this host any more.
             ReasonCode::Xc14 => {}
@@ -169,16 +172,17 @@ fn removal(
             _ => {}
         }
     }
-    // While some exports are unknown, the export of this resource may still exist.
+    // Until this host has read all exports, the export of this resource may still exist.
     if context.known.now { Removal::Goes } else { Removal::Stays }
 }
 
-/// The resources that the next agent run must remove if no host exports them by then. The list
-/// contains the inverses of `collected` and the pending removals from earlier runs.
+/// The resources that the agent must remove after a restart, if no host exports them by then. The
+/// list contains the inverses of the resources in `collected`, and the removals in `before` that
+/// are still pending.
 ///
 /// The list omits exports of this host, because they would look withdrawn until the restarted agent
-/// has published them again. It also omits fields that may have been sealed, because the list is
-/// stored on disk.
+/// has published them again. The list is stored on disk, so it also omits each inverse with a field
+/// that could be secret.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],
@@ -226,7 +230,7 @@ struct WrittenRemoval {
     fields: serde_json::Map<String, serde_json::Value>,
 }
 
-/// Encodes a list of pending removals for the next agent run.
+/// Encodes a list of pending removals, which the agent reads again after a restart.
 pub fn write_removals(pending: &[Collected]) -> Vec<u8> {
     let one = |one: &Collected| {
         Some(WrittenRemoval {
@@ -238,7 +242,7 @@ pub fn write_removals(pending: &[Collected]) -> Vec<u8> {
         })
     };
     let written = Written { v: VERSION, owed: pending.iter().filter_map(one).collect() };
-    serde_json::to_vec(&written).expect("texts and fields are JSON")
+    serde_json::to_vec(&written).expect("strings and fields always serialize to JSON")
 }
 
 /// Decodes the output of [`write_removals`]. Returns `None` if it is damaged or has another
@@ -250,7 +254,8 @@ pub fn read_removals(bytes: &[u8]) -> Option<Vec<Collected>> {
         Some(Collected {
             id: ResourceId::new(one.kind, one.name),
             fields: values(one.fields).ok()?,
-            // The rule provides `meta` and `within` when the resource is removed.
+            // `meta` and `within` are not stored. They are copied from the rule when the removal
+            // starts.
             meta: Default::default(),
             within: None,
             from: from.collect::<Option<_>>()?,

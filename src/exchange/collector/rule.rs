@@ -1,6 +1,6 @@
 //! Applies a full (non-legacy) collect rule to one export. The rule first checks that the kind is
-//! allowed. It then renames the export, drops fields and sets fields. Finally, it checks the types
-//! of the fields, the `allow` entries that they need, and the path.
+//! allowed. It then renames the export, drops fields and sets fields. Finally, it checks the field
+//! types, the required `allow` entries and the path.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub(super) struct CompiledRule {
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
-    /// `within` as a normalised path, which confines file access when the resource runs.
+    /// `within` as a normalised path. A running resource can access files only below this path.
     pub(super) fence: Option<Arc<Path>>,
     /// The hosts that win a conflict, in order of preference.
     pub(super) preferred: Option<Globs>,
@@ -74,7 +74,8 @@ impl CompiledRule {
         })
     }
 
-    /// Whether this was compiled from `rule`, even if the rule has moved in the file.
+    /// Whether this compiled rule comes from `rule`. The position of the rule in the graph file is
+    /// ignored.
     pub(super) fn is_of(&self, rule: &Arc<FullRule>) -> bool {
         let same = |rule: &FullRule| {
             self.declared.id == rule.id
@@ -83,12 +84,12 @@ impl CompiledRule {
         Arc::ptr_eq(&self.declared, rule) || same(rule)
     }
 
-    /// The end of each message about this rule.
+    /// The text that names this rule at the end of a message.
     pub(super) fn suffix(&self) -> String {
         format!(", {}", self.declared.label())
     }
 
-    /// Checks that a resource with these fields lies in the directory of the rule. `given` are the
+    /// Checks that the resource's path is inside the directory of the rule. `given` holds the
     /// fields that the exporting host chose.
     pub(super) fn contains(
         &self,
@@ -102,7 +103,7 @@ impl CompiledRule {
                 let text = format!("{} leads outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // If the rule sets the path itself, the export may set the owner of the file.
+            // The rule has chosen the path, so the export may set the mode, owner and group.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
@@ -113,11 +114,11 @@ impl CompiledRule {
     }
 }
 
-/// The fields that contain the path of a resource, for all kinds that have one.
+/// The names that the resource kinds use for their path field.
 const PLACES: [&str; 2] = ["path", "file"];
 
-/// The directory that paths must stay in. If the rule names no directory, it is derived from the
-/// path that the rule sets.
+/// The directory that paths must stay in. If the rule has neither `within` nor `into`, the
+/// directory comes from the fixed start of the rule's path template.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));
@@ -127,7 +128,8 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// Fields with which an exporting host could override the path that the rule sets.
+/// The exported fields that could override the path that the rule sets, such as `dirname`. The
+/// caller removes them.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
         [place, others @ ..] if set.contains_key(*place) => {
@@ -297,8 +299,8 @@ fn make(
     }
     let mut fields = one.fields()?.clone();
     let dropped = keep(&said.take, &mut fields);
-    // Track the fields that the exporting host influenced, because they decide which `allow`
-    // entries the rule needs.
+    // `given` tracks the fields whose values depend on the exporting host. These fields decide
+    // which `allow` entries the rule needs.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;

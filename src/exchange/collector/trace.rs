@@ -1,5 +1,6 @@
 //! Explains the result for each export in words, for `quorate collect explain`. The collector
-//! itself records the explanation, so that the explanation always matches the result.
+//! records the explanation while it evaluates the rules, so the explanation always matches the real
+//! result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ pub struct Explained {
     /// `no`.
     #[serde(default)]
     pub auth: String,
-    /// `claimed`, `held` or `unmatched`.
+    /// `claimed` (the export became a resource), `held` (it is not applied) or `unmatched` (no rule
+    /// selects it).
     pub state: String,
     /// The resource that was made from the export, or the reason why there is none. Examples:
     /// `file[x]`, `XC05 …`, `nearest rule …`.
@@ -89,7 +91,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
-/// Explains one export. `became` is the resource made from it, `held` the reason why there is none.
+/// Explains one export. `became` is the resource that was made from the export. If there is no such
+/// resource, `held` may give the reason.
 fn explained(
     export: &Export,
     is_proved: bool,
@@ -189,7 +192,7 @@ pub(super) fn policy_rule(number: usize, policy: &Policy) -> String {
     format!("rule {number}: {hosts} {verb} {kinds}{names}{channels}")
 }
 
-/// Explains why the `to` of an export includes this host.
+/// Explains why this host matches the export's recipients (`to`).
 pub(super) fn to_us(to: &HostSelector, me: &ThisHost) -> String {
     match to {
         all if all.is_everybody() => "everybody".to_owned(),

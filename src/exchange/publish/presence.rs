@@ -26,7 +26,7 @@ impl AgentInstance {
     }
 }
 
-/// The other agent that owns this host's presence record.
+/// Another agent that uses this host's name and owns its presence record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rival {
     /// An agent with another state directory.
@@ -37,11 +37,11 @@ pub enum Rival {
     Unknown,
 }
 
-/// The state of this host's presence record.
+/// The owner of this host's presence record, which is the key that marks the host as online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
-    /// The record belongs to this process, or to an earlier process whose session this process
-    /// continues.
+    /// The record belongs to this agent. The agent may have written it before a restart, and then
+    /// continues the same session.
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,
@@ -50,12 +50,13 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// No agent holds the record, or no agent keeps it alive.
+    /// The record is missing or has no lease, so this agent may write it.
     Free {
         /// The revision of the key that has to be replaced, if there is one.
         replaces: Option<i64>,
     },
-    /// Another agent holds the record. Publish nothing until that agent has gone.
+    /// Another agent owns the record. This agent publishes nothing until the other agent has
+    /// stopped.
     Taken {
         /// The other agent.
         by: Rival,
@@ -88,8 +89,8 @@ pub fn standing(
 }
 
 /// Whether another process with the same state directory has published since this process last did.
-/// The latest process continues and the earlier one stops publishing, so that two copies do not
-/// overwrite each other's exports forever.
+/// If so, this process stops publishing. Otherwise the two processes would overwrite each other's
+/// exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);
     written > 0 && other && own.revision > Some(written)

@@ -35,8 +35,8 @@ pub struct WantedExport {
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
-    /// The local resource that must succeed first. Until then, the store keeps the earlier version
-    /// of this export.
+    /// The local resource that must succeed before the export is published. Until then, the store
+    /// keeps the earlier version of this export.
     pub awaits: Option<ResourceId>,
 }
 
@@ -57,7 +57,8 @@ pub enum Sealing {
 }
 
 impl WantedExport {
-    /// An export for all hosts that lives as long as its host is present.
+    /// Creates an export that every host may collect. It expires when the exporting host goes
+    /// offline.
     pub fn plain(channel: &str, kind: &str, name: &str, fields: Fields) -> Self {
         WantedExport {
             channel: channel.to_owned(),
@@ -104,8 +105,8 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
     let here = |one: &&ResourceSpec| {
         one.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))
     };
-    // If the policy cannot be read, deny nothing, so that no export is withdrawn. Collecting hosts
-    // accept no new exports in that case.
+    // Treat an unreadable policy as empty, so that this host does not withdraw its exports.
+    // Collecting hosts reject all new exports while the policy is unreadable.
     let judge = policy.judge().unwrap_or_default();
     let vars = Vars::of_host(me);
     let resources = program.resources.iter().filter(here);

@@ -1,5 +1,6 @@
-//! The records that a host writes about itself and its set of exports, and the record with which an
-//! operator decommissions a host. A record that cannot be read has no effect.
+//! Three records about a host. The presence record shows that the host is online, and the publisher
+//! record describes its exports. The third record, written by an operator, can decommission the
+//! host. A record that cannot be read has no effect.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +16,17 @@ pub struct Session {
     pub instance: String,
     /// The ID of the agent's process.
     pub run: String,
-    /// The session ID. An agent that restarts while the host's presence record still exists
-    /// continues the session.
+    /// The session ID. A restarted agent keeps its session ID if the host's presence record has not
+    /// expired yet.
     pub session: String,
-    /// The time of writing, in seconds since 1970 by the host's own clock. It is stored in the
-    /// records.
+    /// The timestamp for the records that the agent writes, in seconds since 1970 by the host's own
+    /// clock.
     pub at: Option<u64>,
 }
 
 impl Session {
-    /// The session and the time as `SESSION@TIME`, for a record. Older agents read the whole text
-    /// as the session.
+    /// Formats the session ID and the time as `SESSION@TIME` for an export record. Older agents
+    /// treat this whole text as the session ID.
     pub fn stamp(&self) -> String {
         match self.at {
             Some(at) => format!("{}@{at}", self.session),
@@ -34,7 +35,7 @@ impl Session {
     }
 }
 
-/// The record with which a host describes its whole set of exports.
+/// The publisher record: a summary of all exports of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publisher {
     v: u64,
@@ -45,8 +46,8 @@ pub struct Publisher {
     /// The ID of the session that wrote this record. Exports are live while the host's presence
     /// record has the same ID.
     pub session: String,
-    /// The generation of the complete set. Records with a higher generation belong to a set that is
-    /// still being written.
+    /// The version number ("generation") of the last completely written export set. Records with a
+    /// higher generation belong to a set that is still being written.
     #[serde(rename = "gen")]
     pub generation: u64,
     /// The number of records in the set.
@@ -64,9 +65,9 @@ pub struct Publisher {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Presence {
     v: u64,
-    /// The ID of the state directory of its agent.
+    /// The ID of the agent's state directory.
     pub instance: String,
-    /// The session that the agent continues.
+    /// The ID of the agent's current session.
     pub session: String,
     /// The version of the agent.
     pub version: String,
@@ -111,7 +112,7 @@ impl Publisher {
 }
 
 impl Presence {
-    /// Creates the presence record of the agent `instance`, which continues `session`.
+    /// Creates a presence record from the ID of the agent's state directory and its session ID.
     pub fn new(instance: &str, session: &str) -> Self {
         Presence {
             v: VERSION,

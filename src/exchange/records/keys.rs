@@ -14,7 +14,7 @@ const RECORD: &str = "x";
 const PUBLISHER: &str = "xo";
 /// The part after [`PREFIX`] in the key of a presence record, which shows that a host is online.
 const PRESENCE: &str = "s";
-/// The part after [`PREFIX`] in the key of a piece of a body.
+/// The part after [`PREFIX`] in the keys of a body, which stores large fields in pieces.
 const BODY: &str = "xb";
 /// The part after [`PREFIX`] in the key of an operator's record about a host.
 const HOST: &str = "h";
@@ -32,7 +32,7 @@ pub enum Key {
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// Keeps exports of a host alive for this number of seconds after the host has gone offline.
+    /// A key that keeps exports live for this number of seconds after their host has gone offline.
     Lifetime(HostName, u64),
     /// An operator's record about a host.
     Host(HostName),
@@ -69,7 +69,7 @@ pub fn host_info(host: &HostName) -> String {
     format!("{PREFIX}{HOST}/{}", encode_segment(host.as_str()))
 }
 
-/// The key that expires this number of seconds after the host was last present.
+/// The key that expires this number of seconds after the host was last online.
 pub fn lifetime(host: &HostName, seconds: u64) -> String {
     format!("{}/{}", presence(host), Life::For(seconds))
 }
@@ -79,7 +79,8 @@ pub fn bodies_prefix(from: &HostName) -> String {
     format!("{PREFIX}{BODY}/{}/", encode_segment(from.as_str()))
 }
 
-/// The key of a piece of a body. `digest` is `sha256:` and hexadecimal digits.
+/// The key of one piece of a body (separately stored large fields). `digest` has the form
+/// `sha256:HEX`.
 pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
     let digits = digest.strip_prefix("sha256:").unwrap_or(digest);
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))

@@ -1,6 +1,6 @@
-//! A checksum with which a collecting host detects whether it has received all records of a host's
-//! export set. The order of the records does not matter. The checksum need not resist forgery,
-//! because a host could only forge its own set.
+//! A checksum over the export records of one host. A collecting host uses it to detect whether all
+//! these records have arrived. The order of the records does not matter. The checksum need not
+//! resist forgery, because a host could fake only the checksum of its own exports.
 
 use sha2::{Digest, Sha256};
 
@@ -13,12 +13,13 @@ pub struct Sum {
 }
 
 impl Sum {
-    /// The sum of one record: its name, its lifetime and the digest of its content.
+    /// The checksum of one record, computed from its name, its lifetime and the digest of its
+    /// content.
     pub fn of(name: &str, life: Life, digest: &str) -> Self {
         Sum::of_parts([name, &life.to_string(), digest].map(str::as_bytes))
     }
 
-    /// The sum of one item that consists of these parts.
+    /// The checksum of one item that consists of these byte strings.
     pub fn of_parts<const N: usize>(parts: [&[u8]; N]) -> Self {
         let mut hash = Sha256::new();
         for part in parts {

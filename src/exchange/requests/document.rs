@@ -13,7 +13,7 @@ use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
 use crate::ident::HostName;
 use crate::spec::HostSelector;
 
-/// The exports of a site and the properties of its hosts.
+/// The exports of all hosts, and the properties of these hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ExportsDocument {
     /// The exports, sorted by address and without duplicates.
@@ -167,8 +167,8 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // The document contains no host labels. To be safe, write an export that selects hosts
-            // by label as an export for no host.
+            // The document contains no host labels, so a selector by label cannot be evaluated
+            // later. To be safe, write an empty list of recipients.
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;

@@ -8,7 +8,7 @@ pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {
         "XC02" | "XC11" | "XC12" | "XC13" => false,
-        // The only policy message that degrades the health is about an unreadable policy.
+        // XC14 degrades the health only if it reports that the policy cannot be read.
         "XC14" => text.starts_with("exports:"),
         _ => ["XC", "XE"].iter().any(|kind| {
             let number = code.strip_prefix(kind);

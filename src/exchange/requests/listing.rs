@@ -78,12 +78,12 @@ pub struct StoredSite {
     pub policy: Snapshot,
     /// The public keys of all hosts, used for sealing.
     pub keys: Snapshot,
-    /// From this store revision on, etcd authentication has verified the writer of each record.
+    /// The store revision since which etcd has authenticated the writer of each record.
     pub proved: Option<i64>,
 }
 
-/// The prefixes of the parts of [`StoredSite`], in the same order. The first prefix selects only
-/// records of this channel and kind.
+/// The key prefixes to read: one for each snapshot in [`StoredSite`], in the order of its fields.
+/// The first prefix selects only records of this channel and kind.
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
         records_prefix(channel, kind),
@@ -98,7 +98,8 @@ pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
 fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
     let segment = |text: &str| format!("{}/", encode_segment(text));
     let channel_part = channel.map(segment).unwrap_or_default();
-    // The kind can only narrow the prefix if the channel is given, because the channel comes first.
+    // In a key, the channel comes before the kind. So the prefix can include the kind only if a
+    // channel is given.
     let kind_part = channel.and(kind).map(segment).unwrap_or_default();
     format!("{PREFIX}x/{channel_part}{kind_part}")
 }
@@ -108,8 +109,8 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// The lifetimes that have not expired yet. Each entry is a host and the number of seconds by
-    /// which its exports outlive it.
+    /// The export lifetimes that have not expired yet. Each entry is a host and the number of
+    /// seconds for which its exports stay live after it has gone offline.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

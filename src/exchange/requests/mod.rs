@@ -1,5 +1,5 @@
-//! Requests about hosts, exports and the export policy, which an agent receives on its socket, and
-//! the answers to them. New versions only add fields.
+//! The requests about hosts, exports and the export policy that an agent receives on its socket,
+//! and the agent's answers. To stay compatible, later versions may only add fields.
 
 pub mod document;
 pub mod health;
@@ -87,9 +87,9 @@ pub enum Answer {
     Auth(AuthRow),
     /// The records that were removed, or that a dry run found.
     Purged(Listing),
-    /// The request succeeded. The text is one sentence.
+    /// The request succeeded. The text is a one-sentence message for the user.
     Said(String),
-    /// The request was rejected. The sentence gives the reason and the next step.
+    /// The request was rejected. The message gives the reason and the next step.
     Refused(String),
     /// The request failed, or nobody answered in time.
     Failed(String),
@@ -131,13 +131,13 @@ pub enum AuthVerb {
     Status,
     /// Enables authentication. If it is already enabled, updates the permissions of all hosts.
     Enable {
-        /// Additional channels to grant. Channels that are in use or in the policy are always
-        /// granted.
+        /// Additional channels that hosts get write permission for. Channels that are in use or
+        /// named in the policy are always included.
         channels: BTreeSet<String>,
     },
     /// Disables authentication.
     Disable,
-    /// Revokes the certificates of a machine that deploys without an agent.
+    /// Revokes the certificates of a machine that runs `quorate deploy` but has no agent.
     Revoke {
         /// The name of the machine.
         name: String,
@@ -153,18 +153,18 @@ pub struct AuthRow {
     pub by: Option<String>,
     /// When authentication was enabled, in seconds since 1970.
     pub at: Option<u64>,
-    /// From this store revision on, etcd authentication has verified the writer of each record.
+    /// The store revision since which etcd has authenticated the writer of each record.
     pub proved: Option<i64>,
     /// The etcd users, if the answering host may list them.
     pub users: Vec<String>,
     /// The topics that each host may export to, as `CHANNEL/KIND`.
     pub grants: BTreeMap<String, Vec<String>>,
-    /// The machines that may deploy without an agent.
+    /// The machines that have no agent but may run `quorate deploy`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deployers: Vec<String>,
     /// Why the answering host cannot change authentication.
     pub obstacle: Option<String>,
-    /// The files of the operator's certificate and its key.
+    /// The paths of the operator's certificate and private key.
     pub certificate: Vec<String>,
 }
 

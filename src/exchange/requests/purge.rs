@@ -1,5 +1,6 @@
-//! Updates the publisher record of a host after an operator has removed some of its records. With
-//! the old checksums, collecting hosts would wait for records that nobody writes.
+//! Updates the publisher record of a host after an operator has removed some of its records. The
+//! publisher record holds checksums over the host's export records. Without the update, collecting
+//! hosts would wait forever for the removed records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,8 @@ fn left<'a>(
 
 /// The new publisher record of `host` after the records listed in `gone` are removed. Commit the
 /// returned operation together with the last removal. The returned condition checks that the
-/// publisher record is unchanged. Returns `None` for older agents, which publish no checksums.
+/// publisher record is unchanged. Returns `None` if the host runs an older agent, which publishes
+/// no checksums.
 pub fn closing(
     parts: &StoredSite,
     host: &HostName,
@@ -51,8 +53,8 @@ pub fn closing(
         count += 1;
         let decoded = record::decode(&address.kind, &left.value);
         let sum = sums.entry(address.slot().to_string()).or_default();
-        // A record that this agent cannot read is left out of the sum. Other agents that cannot
-        // read it do not wait for it either.
+        // A record that this agent cannot read is left out of the sum. This is safe, because
+        // collecting hosts do not wait for unreadable records.
         if let Some(digest) = decoded.digest {
             sum.add(Sum::of(&address.name, decoded.life, &digest));
         }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::host::StoredRecord;
 use crate::exchange::{Content, Export};
 
-/// Decides whether a rule of this host may select an export whose fields are still unknown.
+/// A function that decides whether this host must fetch the fields of an export. It returns true if
+/// a collect rule might select the export.
 #[derive(Clone)]
 pub struct Wanting(pub(in crate::exchange) Arc<dyn Fn(&Export) -> bool + Send + Sync>);
 

@@ -9,7 +9,7 @@ use crate::exchange::{Address, Export, Exports};
 /// With more than this many changes, the whole list is rebuilt.
 const MANY: usize = 64;
 
-/// The places where the list may be out of date.
+/// The entries of the export list that may be out of date.
 #[derive(Debug, Default)]
 pub(super) enum ListChanges {
     /// Any entry may be out of date, so the list is rebuilt.
@@ -29,7 +29,7 @@ impl ListChanges {
         }
     }
 
-    /// Brings the list up to date. Other owners of the list keep their old version.
+    /// Brings the list up to date. Clones of the list are not changed.
     pub(super) fn catch_up(&mut self, list: &mut Exports, live: &BTreeMap<Address, Arc<Export>>) {
         let ListChanges::At(addresses) = std::mem::replace(self, ListChanges::At(BTreeSet::new()))
         else {

@@ -40,46 +40,46 @@ impl StoredRecord {
 struct Total {
     sum: Sum,
     count: usize,
-    /// The number of records that this agent cannot read. Their part of the sum is unknown.
+    /// The number of records that this agent cannot read. Their checksums are missing from the
+    /// total.
     unreadable: usize,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
-    /// The records whose fields are in a body.
+    /// The records whose fields are stored separately, in a body.
     pub(super) apart: BTreeSet<Address>,
     /// The number of records whose body still has to be fetched.
     waiting: usize,
     totals: BTreeMap<String, Total>,
-    /// The number of records in each generation.
+    /// The number of records for each generation (version number of the host's export set).
     generations: BTreeMap<u64, usize>,
-    /// Addresses whose record may differ from the last complete set.
+    /// The addresses whose record may have changed since `settled` was last updated.
     dirty: BTreeSet<Address>,
-    /// The last complete set.
+    /// The host's last export set that arrived completely.
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
     /// The lease for each export lifetime. A lifetime is the number of seconds for which exports
     /// stay live after the host has stopped.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
-    /// Whether an operator has set anything for this host.
+    /// Whether an operator's record about this host exists.
     pub(super) informed: bool,
     pub(super) decommissioned: bool,
-    /// Whether the host's records are accepted even if they are incomplete. This ends when a record
-    /// changes.
+    /// Whether the host's records are accepted even if they are incomplete. The flag is cleared
+    /// when a record changes.
     pub(super) accepted: bool,
     /// Whether the host's records match the checksums in its publisher record, in all topics that
     /// this agent watches.
     pub(super) whole: bool,
-    /// The host's session, lifetimes and decommissioning state when its live exports were last
-    /// computed.
+    /// The conditions under which the host's live exports were last computed.
     shown: Shown,
-    /// The value that was last added for this host to the checksum over all hosts.
+    /// This host's current contribution to the checksum in [`Summary`].
     pub(super) counted: Option<Sum>,
 }
 
-/// The conditions that decide whether an export of a set is live.
+/// The facts about a host that decide which of its exports are live (not expired).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shown {
     session: bool,
@@ -136,7 +136,7 @@ impl Host {
         }
     }
 
-    /// Drops all exports outside these topics from the last complete set.
+    /// Keeps only the exports with these topics in the host's last complete set.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));
@@ -234,7 +234,7 @@ impl Host {
         (lives && !self.shown.gone).then_some(&known.export)
     }
 
-    /// The digests of the bodies that its records refer to.
+    /// The digests of the bodies that this host's records refer to.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
         let known = self.apart.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))
@@ -268,11 +268,11 @@ impl From<&StoredRecord> for OwnRecord {
 /// A summary of all hosts in a roster.
 #[derive(Debug, Default)]
 pub(super) struct Summary {
-    /// The present hosts, sorted by name.
+    /// The hosts that are online, sorted by name.
     pub(super) present: Arc<Vec<HostName>>,
     /// The hosts whose records do not match their checksums.
     pub(super) open: BTreeSet<HostName>,
-    /// The hosts that have records with their fields in a body.
+    /// The hosts that have a record whose fields are stored separately, in a body.
     pub(super) apart: BTreeSet<HostName>,
     /// The checksum over the exports of all hosts.
     pub(super) said: Sum,

@@ -46,7 +46,8 @@ impl Interest {
         slots
     }
 
-    /// Decides whether a rule may select an export whose fields are still unknown.
+    /// Returns a function that checks whether a rule might select an export, before the export's
+    /// fields are fetched.
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Legacy { .. } => None,

@@ -1,10 +1,12 @@
 //! The roster turns changes of the store into the list of live exports. The cost of an update
 //! depends on the size of the change, not on the number of exports.
 //!
-//! The exports of a host change only as a complete set. The previous set stays until the new
-//! records match the checksums in the publisher record, in all topics that this agent watches.
-//! Exports with the lifetime `session` are live while the host's presence record names the session
-//! that published them.
+//! All exports of a host are replaced at once. The host's publisher record holds a checksum for
+//! each topic (channel and kind). The previous exports stay in use until the new records match
+//! these checksums in all watched topics.
+//!
+//! An export with the lifetime `session` is live while the agent session that published it lasts.
+//! The host's presence record names the current session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,8 +75,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Applies changes in this order. The changes of one store revision must not be split over
-    /// several calls. Returns whether the live exports have changed.
+    /// Applies changes in this order. Pass all changes of one store revision in the same call.
+    /// Returns whether the live exports have changed.
     pub fn apply(&mut self, changes: Vec<Change>) -> bool {
         for change in changes {
             match change {
@@ -85,8 +87,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Follows only these topics from now on. Drops the records of all other topics, and no longer
-    /// waits for them. Returns whether the live exports have changed.
+    /// Tracks only these topics (channel and kind) from now on. Drops the records of all other
+    /// topics, and no longer waits for them. Returns whether the live exports have changed.
     pub fn follow(&mut self, slots: BTreeSet<ExportTopic>) -> bool {
         for (name, host) in &mut self.hosts {
             let gone = |address: &&Address| !slots.contains(&address.slot());
@@ -107,9 +109,9 @@ impl Roster {
         self.settle() || fewer
     }
 
-    /// The hosts whose records do not match their checksums, and whether each is present. A present
-    /// host is still writing, or will repair its records. The records of an absent host stay
-    /// incomplete.
+    /// The hosts whose records do not match their checksums, each with a flag that is true if the
+    /// host is online. An online host is still writing its records, or will repair them. The
+    /// records of an offline host stay incomplete.
     pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
         let open = self.summary.open.iter();
         open.map(|name| (name, self.hosts.get(name).is_some_and(|host| host.present.is_some())))
@@ -180,7 +182,7 @@ impl Roster {
         self.settle()
     }
 
-    /// All records with their fields in a body.
+    /// All records whose fields are stored separately, in a body.
     fn apart(&self) -> impl Iterator<Item = (Address, &StoredRecord)> {
         let hosts = self.summary.apart.iter().filter_map(|name| self.hosts.get(name));
         let all = hosts.flat_map(|host| host.apart.iter().map(move |at| (host, at)));
@@ -233,9 +235,9 @@ impl Roster {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }
 
-    /// The digest of the export sets of all hosts, including whether each set is live and complete.
-    /// It is equal on all hosts that have received the same data, regardless of the topics that
-    /// they follow.
+    /// A digest of the exports of all hosts. It also covers whether each host's exports are live
+    /// and have arrived completely. Hosts that have received the same data get the same digest,
+    /// even if they watch different topics.
     pub fn digest(&self) -> String {
         convergence::digest_of_sets(self.summary.said)
     }
@@ -245,7 +247,7 @@ impl Roster {
         self.hosts.get(host).is_none_or(|host| host.whole)
     }
 
-    /// All present hosts, sorted by name.
+    /// All hosts that are online, sorted by name.
     pub fn present_hosts(&self) -> Arc<Vec<HostName>> {
         Arc::clone(&self.summary.present)
     }

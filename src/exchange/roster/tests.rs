@@ -1,5 +1,5 @@
-//! The roster shows complete sets of present hosts, regardless of the order in which changes
-//! arrive.
+//! Tests that the roster lists the complete export sets of online hosts, in whatever order the
+//! changes arrive.
 
 use proptest::prelude::*;
 
@@ -150,7 +150,8 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // The generation of a publisher never decreases, and all sets are complete in the end.
+    // As in a real store, the generation in a publisher record never decreases, and every export
+    // set is complete in the end.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -189,7 +190,8 @@ fn any_history() -> impl Strategy<Value = Vec<History>> {
     })
 }
 
-/// Applies the history of every key in its own order. `mix` decides how the keys are interleaved.
+/// Replays the changes of all keys. The changes of one key keep their order. `mix` decides how the
+/// changes of different keys are interleaved.
 fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot) {
     let mut roster = Roster::default();
     let mut store = BTreeMap::new();

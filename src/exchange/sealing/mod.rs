@@ -2,9 +2,9 @@
 //! and the collecting hosts open (decrypt) them.
 //!
 //! Sealing the same fields for the same keys gives the same bytes, so that an unchanged export is
-//! not written again. The ciphertext is bound to the export's address and to the rest of its
-//! record. It cannot be decrypted if it was copied into another record, or if the path in the
-//! record was changed. Nothing is sealed for a host whose key is unknown.
+//! not written again. The encryption also authenticates the export's address and the unencrypted
+//! part of its record. So decryption fails if someone copies the ciphertext into another record, or
+//! changes the path in the record. Sealing needs the public key of every recipient.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ use crate::seal::{PrivateKey, PublicKey, SealedData};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Change, Entry, Snapshot};
 
-/// The first part of the context that each seal is bound to.
+/// A fixed prefix for the associated data that the encryption authenticates.
 const PURPOSE: &str = "quorate sealed fields 1";
 /// Sealed data is padded to a multiple of this many bytes, to hide the length of a password.
 const PAD: usize = 256;
@@ -46,7 +46,7 @@ struct Shown {
 /// Encodes a public key for the store.
 pub fn encode(key: &PublicKey) -> Vec<u8> {
     let shown = Shown { v: VERSION, key: key.to_string() };
-    serde_json::to_vec(&shown).expect("texts and numbers are JSON")
+    serde_json::to_vec(&shown).expect("strings and numbers always serialize to JSON")
 }
 
 /// Decodes a public key from the store. Returns `None` if the format is invalid or unknown.
@@ -63,8 +63,8 @@ impl Keys {
         keys
     }
 
-    /// Keeps only the key of this host. A read by prefix also returns hosts whose names start with
-    /// the same text.
+    /// Keeps only the key of this host. This is needed because a store read by prefix also returns
+    /// other hosts, such as `web10` for `web1`.
     #[must_use]
     pub fn only(mut self, host: &HostName) -> Self {
         self.0.retain(|name, _| name == host);
@@ -91,8 +91,8 @@ impl Keys {
         }
     }
 
-    /// The public key of a host. With `since`, only keys written from that revision on count,
-    /// because the store has verified their writers.
+    /// The public key of a host. If `since` is set, keys from earlier revisions are ignored,
+    /// because etcd did not authenticate their writers.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
         since.is_none_or(|since| *revision >= since).then_some(key)
@@ -108,7 +108,7 @@ pub struct Sealer<'a> {
     pub key: &'a PrivateKey,
     /// The public keys of the other hosts.
     pub keys: &'a Keys,
-    /// From this store revision on, etcd has authenticated all writers. Older public keys are
+    /// The store revision since which etcd has authenticated all writers. Older public keys are
     /// ignored.
     pub since: Option<i64>,
 }
@@ -198,7 +198,8 @@ fn without(export: &WantedExport, names: &BTreeSet<String>) -> WantedExport {
     open
 }
 
-/// The data that the ciphertext is bound to: the export's address and its unencrypted content.
+/// The associated data that the encryption authenticates: the export's address and its unencrypted
+/// content.
 fn context(address: &Address, open: &WantedExport, names: &BTreeSet<String>) -> Vec<u8> {
     bound(address, &open.fields, names, About { labels: &open.labels, to: &open.to, seal: None })
 }

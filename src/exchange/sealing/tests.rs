@@ -1,5 +1,5 @@
-//! Tests which hosts can open sealed fields, the effects of a hostile host, and the content of
-//! messages.
+//! Tests which hosts can decrypt sealed fields, what a hostile host can achieve, and what the
+//! messages reveal.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The operators' records about the hosts of a site (`h/HOST`): their labels, and whether they are
-//! decommissioned. A record that cannot be read gives no labels.
+//! decommissioned. If a record cannot be read, its host has no labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,7 +114,7 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster-wide settings that operators make, as far as they are known.
+/// The cluster-wide settings from operators, as far as this host has read them.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Site {
     /// Whether all settings were read at least once. Before that, this host neither collects nor
@@ -124,8 +124,8 @@ pub struct Site {
     pub policy: Policy,
     /// The properties of hosts.
     pub hosts: BTreeMap<HostName, HostInfo>,
-    /// From this store revision on, etcd has authenticated all writers. `None` if authentication is
-    /// off.
+    /// The store revision since which etcd has authenticated all writers. `None` if authentication
+    /// is off.
     pub proved: Option<i64>,
 }
 

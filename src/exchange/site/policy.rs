@@ -1,6 +1,6 @@
-//! The export policy of a site, which decides what each host may export. Exporting and collecting
-//! hosts both check it. While the policy cannot be read, hosts collect no new exports and keep
-//! their existing ones.
+//! The cluster-wide export policy, which decides what each host may export. Exporting and
+//! collecting hosts both check it. While the policy cannot be read, hosts collect no new exports
+//! and keep their existing ones.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub enum Policy {
     Absent,
     /// The policy cannot be read or is not valid. The text gives the reason.
     Unreadable(String),
-    /// The first rule that applies decides.
+    /// The rules of the policy. The first rule that matches an export allows or denies it.
     Rules(Vec<PolicyRule>),
 }
 
@@ -97,7 +97,7 @@ impl Policy {
 }
 
 impl Judge {
-    /// The decision about an export of a host with these labels.
+    /// Decides whether the policy allows an export. `labels` are the labels of the exporting host.
     pub fn ruling(&self, address: &Address, labels: &BTreeMap<String, String>) -> Ruling {
         let applies = |rule: &&CompiledPolicyRule| {
             rule.kinds.matches(&address.kind)
@@ -112,9 +112,9 @@ impl Judge {
         }
     }
 
-    /// Whether a host may export this kind to this channel at all. `None` if no rule decides. A
-    /// rule that denies only certain names is skipped here. It is applied when each export is
-    /// checked.
+    /// Whether a host may export this kind to this channel at all. `None` if no rule decides. This
+    /// function skips rules that deny only certain names. [`Judge::ruling`] applies those rules to
+    /// each export.
     pub fn permits(
         &self,
         (channel, kind): (&str, &str),

@@ -1,6 +1,6 @@
-//! The kinds that a host may export to each channel, regardless of names. The etcd permissions of
-//! each host are derived from this list. Powerful kinds such as `exec` need an `allow` rule in the
-//! policy.
+//! Lists the kinds that a host may export to each channel. Restrictions on export names are ignored
+//! here. The etcd permissions of each host are derived from this list. Powerful kinds such as
+//! `exec` need an `allow` rule in the policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

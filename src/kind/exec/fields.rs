@@ -103,7 +103,7 @@ pub(super) const SENDS: &[FieldDef] = &[
     text("stderr", "standard error of the command"),
 ];
 
-/// The field names of a command other than the main one.
+/// The names of the fields that configure a secondary command, such as a guard.
 struct Part {
     cmd: &'static str,
     shell: &'static str,
@@ -183,8 +183,8 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     Line { cwd, ..line }
 }
 
-/// Reads a secondary command, such as a guard. It has the settings of the main command, but its own
-/// working directory.
+/// Reads a secondary command, such as a guard. It inherits the settings of the main command, except
+/// for the working directory.
 fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
     let cwd = reader.absolute(part.cwd);
     reader.need(&[part.shell, part.cwd], part.cmd);

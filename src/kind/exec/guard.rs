@@ -44,7 +44,7 @@ fn code(line: &Line, ended: &Ended) -> Result<i32, String> {
 }
 
 /// Whether a file has changed since the last run. `last` holds the modification times at that run.
-/// A file that is new in the list counts as changed.
+/// A file without an entry in `last` counts as changed.
 pub(super) fn is_newer(now: &Times, last: &Times) -> bool {
     now.iter().any(|(path, time)| last.get(path).is_none_or(|before| time > before))
 }

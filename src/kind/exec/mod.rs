@@ -38,7 +38,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// The values that are sent if the guards prevent the first run of the command.
+/// The values to send in place of the command's output, as long as the guards have prevented every
+/// run of the command.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,
@@ -49,7 +50,8 @@ struct Fallback {
 #[derive(Debug)]
 struct Exec {
     settings: Arc<Settings>,
-    /// Whether the command has run since the agent started. Its output then replaces the fallback.
+    /// Whether the command has run since the agent started. If so, the resource sends the real
+    /// output instead of the [`Fallback`] values.
     ran: AtomicBool,
 }
 
@@ -91,8 +93,8 @@ impl Settings {
             if is_newer(times, &last) {
                 return Ok(true);
             }
-            // No file has changed. This prevents the command only if `mtimes` is the only guard.
-            // Otherwise, the other guards decide.
+            // No file in `mtimes` has changed. If `mtimes` is the only guard, skip the command,
+            // except on a refresh. If there are other guards, they decide.
             let alone = self.creates.is_none() && self.guard.is_none() && self.nif.is_none();
             if alone && !cx.refresh {
                 return Ok(false);
@@ -172,7 +174,8 @@ impl Exec {
         for (key, head) in printed {
             match head.text() {
                 Some(text) => cx.outbox.put(key, Value::Str(text.to_owned())),
-                // An incomplete output must not be mistaken for the whole output.
+                // The output is too long or is not text. Send nothing, because a receiver would
+                // mistake a part of the output for all of it.
                 None => cx.outbox.withhold(key, head.why_no_text()),
             }
         }

@@ -25,7 +25,8 @@ pub(super) enum Material<'a> {
     /// Several files, joined in order.
     Joined {
         content: Vec<u8>,
-        /// The permissions that all these files allow, or `None` if there are no files.
+        /// The permission bits that all these files have in common, or `None` if there are no
+        /// files.
         mode: Option<u32>,
     },
     /// The complete content of a file, read in advance because its reported size is not reliable.
@@ -57,8 +58,8 @@ impl<'a> Material<'a> {
 
     /// The mode that the file gets from its sources if no mode is declared. A copy gets the
     /// permissions of its source. A new file made of fragments gets the permissions that all
-    /// fragments share. An existing file made of fragments keeps its mode, minus any read
-    /// permission that a fragment lacks.
+    /// fragments share. An existing file made of fragments keeps its mode, but each read permission
+    /// stays only if all fragments have it.
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,
@@ -71,7 +72,7 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// Whether the file at this place has the wanted content.
+    /// Whether the file at this directory entry has the wanted content.
     pub(super) fn is_in(
         &mut self,
         place: &DirEntry<'_>,
@@ -177,8 +178,8 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
     for fragment in fragments {
         if fragment.directory {
             for path in files_in(&fragment.path)? {
-                // Do not follow links of other users. A user who can write to this directory could
-                // link to files that only the agent can read.
+                // Do not follow symbolic links that another user may have created. A user who can
+                // write to this directory could link to files that only the agent can read.
                 let opened = directory::file(&path);
                 add(&path, opened.and_then(|file| file.metadata().map(|found| (file, found))))?;
             }
@@ -198,8 +199,8 @@ fn files_in(path: &Path) -> Result<Vec<PathBuf>, Trouble> {
         let entry = entry.map_err(cannot)?;
         let hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
         debug_assert!(TEMPORARY.starts_with('.'), "temporary files are hidden");
-        // A link to a file counts as a file, unless another user may have created it. The owner is
-        // checked when the file is opened.
+        // Include symbolic links to files. A link that another user may have created is rejected
+        // later, when the file is opened.
         if !hidden && !entry.file_type().map_err(cannot)?.is_dir() {
             files.push(entry.path());
         }
@@ -208,8 +209,9 @@ fn files_in(path: &Path) -> Result<Vec<PathBuf>, Trouble> {
     Ok(files)
 }
 
-/// Starts each part on a new line. `starts` are the positions where the parts begin. Content
-/// without line breaks and binary data stay unchanged.
+/// Inserts line breaks so that each fragment starts on a new line. `starts` holds the offset of
+/// each fragment in `content`. The content stays unchanged if it is binary or has no line break at
+/// all.
 fn in_lines(content: Vec<u8>, starts: &[usize]) -> Vec<u8> {
     if !content.contains(&b'\n') || content.contains(&0) {
         return content;
@@ -245,7 +247,7 @@ fn append(
     file.take(left + 1).read_to_end(content).map_err(|error| lacking("fragment", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the fragments up to {shown} have more than {CONTENT_MAX} bytes; make them smaller"
+            "with {shown}, the fragments exceed {CONTENT_MAX} bytes in total; make them smaller"
         )));
     }
     Ok(found.mode())

@@ -1,7 +1,7 @@
 //! Checks a path and changes it, on the calling thread.
 //!
-//! A symbolic link at the end of the path is not followed. A link earlier in the path is not
-//! followed if another user may have created it. A cancelled run stops before the next step.
+//! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
+//! only if no other user can have created it. A cancelled run stops before the next step.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -29,7 +29,7 @@ const TRIES: usize = 3;
 /// The mode of missing parent directories that are created.
 const PARENT_MODE: u32 = 0o755;
 
-/// Checks the path, and corrects it if the context allows changes.
+/// Checks the path, and corrects it unless this is a dry run.
 pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome, String> {
     if cx.cancel.is_cancelled() {
         return Err("cancelled before it started".to_owned());
@@ -95,8 +95,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
         job.ways.forget();
-        // Do not cache this directory. The next attempt then opens it again, and does not mistake a
-        // real error for a race.
+        // Check the path again, without caching its directory. An error with a cached directory
+        // always counts as a race, so the next attempt would otherwise hide a real error.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {
@@ -211,7 +211,7 @@ fn resolve(wanted: &Wanted) -> Result<Ids, String> {
 }
 
 fn user_id(owner: &str) -> Result<u32, String> {
-    // Use a number as the ID without a slow lookup. Numbers are never user names.
+    // A number is always a user ID, never a user name, so skip the slow lookup.
     if let Ok(uid) = owner.parse() {
         return number("owner", uid);
     }

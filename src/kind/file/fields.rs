@@ -1,5 +1,5 @@
-//! Reads the fields of a `file`. Reports every mistake in them: fields that contradict each other
-//! or have no effect, and paths that contain each other.
+//! Reads the fields of a `file`. Reports every mistake, such as fields that contradict each other,
+//! fields without effect, and a source that overlaps the managed path.
 
 use std::path::{Path, PathBuf};
 
@@ -161,7 +161,8 @@ fn check_content(
     Some(content)
 }
 
-/// Rejects the content field `name` on a directory or together with `state: absent`.
+/// Rejects the field `name`, which sets the content, if the path is a directory or the state is
+/// `absent`.
 fn check_filled(name: &'static str, directory: bool, state: State, errors: &mut Vec<FieldError>) {
     if directory {
         let help = format!("remove the slash at the end of the path, or remove `{name}`");
@@ -349,10 +350,6 @@ fn check_recurse(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>)
         );
     }
     if spot.path == Path::new("/") && (purge || absent || recurse) {
-        refuse(
-            "path",
-            "the root directory cannot be copied to, purged or removed",
-            "name another path",
-        );
+        refuse("path", "cannot copy into, purge or remove the root directory", "name another path");
     }
 }

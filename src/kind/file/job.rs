@@ -14,7 +14,8 @@ use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph};
 /// The settings and services for one run.
 pub(super) struct Job<'a> {
     pub(super) apply: bool,
-    /// The name of this host. `labels` is `None` until the host's labels are known.
+    /// The name of this host. The next field, `labels`, is `None` until the host's labels are
+    /// known.
     pub(super) host: &'a HostName,
     pub(super) labels: Option<&'a BTreeMap<String, String>>,
     pub(super) managed: &'a PathsInGraph,
@@ -45,7 +46,8 @@ impl<'a> Job<'a> {
 /// Why a run failed.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// A prerequisite is missing, which another resource may create. Nothing was changed.
+    /// A prerequisite is missing, such as a source file. Another resource may create it later.
+    /// Nothing was changed.
     Lacking(String),
     /// A step failed because another program changed the path after it was checked.
     Raced(String),

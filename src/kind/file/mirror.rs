@@ -1,7 +1,7 @@
 //! Copies the content of a directory, and removes entries that should not be in the copy.
 //!
-//! Nothing is changed if the source is missing, if source and destination overlap, or if `purge`
-//! with an empty source would remove everything.
+//! A run changes nothing if the source is missing or overlaps the destination. It also changes
+//! nothing if `purge` is set and the source is empty, because the purge would remove everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -63,7 +63,7 @@ pub(super) struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Compares the directory with its wanted content, and corrects it if the job allows changes.
+    /// Compares the directory with its wanted content, and corrects it unless this is a dry run.
     /// Returns a description of the changes. `place` is `None` if the directory itself does not
     /// exist yet.
     pub(super) fn run(mut self, job: &Job<'_>) -> Result<String, Trouble> {
@@ -74,8 +74,8 @@ impl Mirror<'_> {
         } else {
             lexically_below(self.path, job.managed)
         };
-        // Purge only when all exports of other hosts are known. The resource runs again at that
-        // point.
+        // Do not purge until this host has read the exports of all other hosts, because they may
+        // add files here. The resource runs again once the exports are known.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };

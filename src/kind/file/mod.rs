@@ -1,8 +1,8 @@
 //! The kind `file`: manages the content, owner, group and mode of a file, link or directory. A
 //! trailing slash in the path means a directory.
 //!
-//! A missing file with declared content is created. A missing file without content and without
-//! `state` is an error. Other changes must be enabled with a field:
+//! A missing file with declared content is created. If neither content nor `state` is declared, a
+//! missing file is an error. Each of the following changes happens only if its field is set:
 //!
 //! - `parents` creates missing parent directories;
 //! - `recurse` removes a directory that is not empty;
@@ -10,7 +10,7 @@
 //! - `force` replaces a directory by a file, or the reverse.
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
-//! earlier in the path is not followed if another user may have created it.
+//! earlier in the path is followed only if no other user can have created it.
 
 mod content;
 mod effects;
@@ -142,7 +142,8 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("file", FIELDS, build)
 };
 
-/// The fields that name input files. A link does not read its `source`.
+/// The fields that name input files. With `symlink`, `source` is the link's target and not an
+/// input.
 fn inputs(fields: &Fields) -> &'static [&'static str] {
     match flag(fields, "symlink") {
         true => &["fragments", "template"],
@@ -166,7 +167,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let mut aspects = Vec::new();
-    // The sources of trees do not conflict: several trees can be copied into one directory.
+    // With `recurse`, different sources do not conflict, because several directories can be copied
+    // into the same destination.
     let tree = flag(fields, "recurse");
     for (name, value) in fields {
         aspects.extend(match (name, value) {

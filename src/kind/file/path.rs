@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::super::fields::text;
 use crate::spec::Fields;
 
-/// The path that a file resource of this name and these fields manages; a trailing slash means a
+/// The path that a `file` resource manages, given its name and fields. A trailing slash means a
 /// directory.
 ///
 /// The result is the field `path`, or else the resource name. `dirname` replaces the directory

@@ -51,7 +51,8 @@ pub(super) enum Body {
     Tree { source: Option<PathBuf>, purge: bool },
 }
 
-/// The value of `content`. Holds the resource's shared fields, so that the text is not copied.
+/// The value of `content`. To avoid a copy of the text, this type holds a shared reference to all
+/// fields of the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared(Fields);
 
@@ -148,11 +149,12 @@ pub(in crate::kind) struct Rights {
     pub(in crate::kind) mode: Option<u32>,
 }
 
-/// The object at the path. A link in the last part is not followed.
+/// The object at the path. A symbolic link at the end of the path is not followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Observed {
     Missing,
-    /// The object and its directory are missing. Used only if the directory may be created.
+    /// The object and its parent directory are both missing. Used only if the resource may create
+    /// parent directories.
     Orphan,
     /// `same` is true if the content is right, or if no content is declared.
     File {
@@ -164,7 +166,8 @@ pub(super) enum Observed {
         attributes: Attributes,
         empty: bool,
     },
-    /// `same` is true if the link has the wanted target. It is false if no link is wanted.
+    /// `same` is true if the link has the wanted target. It is always false if the resource does
+    /// not declare a link.
     Link {
         attributes: Attributes,
         same: bool,
@@ -278,8 +281,9 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so a planted link cannot redirect the write. These
-        // replacements need no `force`, because they lose no more data than rewriting a file.
+        // The link itself is replaced, so an attacker's link cannot redirect the write. Replacing a
+        // link or a file needs no `force`, because it destroys no more data than rewriting a file
+        // does.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -327,8 +331,9 @@ pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
     Rights { ids, mode: mode.or(Some(there.mode)) }
 }
 
-/// The mode of an existing file without the read permissions that `all` lacks. `None` if the mode
-/// stays the same. `all` holds the permissions that all fragments share.
+/// Removes read permissions from the mode of an existing file, so that the file is no more readable
+/// than its fragments. `all` holds the permissions that all fragments share. Returns `None` if the
+/// mode stays the same.
 pub(super) fn narrowed(there: Attributes, all: u32) -> Option<u32> {
     let now = there.mode & MODE_MASK;
     let to = now & !(READ_BITS & !all);
@@ -353,7 +358,7 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// The owner and the mode that must be set, in this order.
+/// The steps that correct the owner and then the mode, where they differ from the wanted values.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

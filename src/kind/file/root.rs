@@ -1,7 +1,7 @@
 //! Accesses the entries below an open directory by their relative paths.
 //!
 //! No symbolic link below the directory is followed, no matter who creates the link, or when. Each
-//! part of a path is opened relative to the directory before it. Nothing on another file system is
+//! part of a path is opened relative to its parent directory. Nothing on another file system is
 //! removed.
 
 use std::ffi::{OsStr, OsString};
@@ -23,7 +23,7 @@ use crate::kind::directory::{TEMPORARY, passage};
 /// The highest number of entries in a tree. Each entry needs memory during a run.
 pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;
 
-/// An open directory. The handle stays valid if the directory is moved.
+/// An open directory. The handle stays valid even if the directory is moved.
 pub(in crate::kind) struct Root {
     top: OwnedFd,
     /// The device number of the directory's file system.
@@ -37,8 +37,8 @@ pub(in crate::kind) struct Root {
 }
 
 impl Root {
-    /// Opens a directory only for reading. A link in the path is followed unless another user may
-    /// have created it.
+    /// Opens a directory only for reading. A symbolic link in the path is followed only if no other
+    /// user can have created it.
     pub(in crate::kind) fn source(path: &Path) -> io::Result<Self> {
         Root::of(directory::directory(path)?)
     }
@@ -64,7 +64,8 @@ impl Root {
     }
 
     /// Removes a directory with all its content. If anything below it is a mount point, removes
-    /// nothing. Only the names in one directory and its parents are held in memory.
+    /// nothing. To limit memory use, only the listings of the current directory and its parents are
+    /// kept.
     pub(in crate::kind) fn remove_tree(
         &mut self,
         path: &Path,
@@ -170,8 +171,8 @@ fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> 
         let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV);
         match openat2(dir, name, how) {
             Err(Errno::EXDEV) => return Err(Errno::EBUSY),
-            // Fall back to `openat` if `openat2` is not available. Other file systems can still be
-            // detected by their device IDs.
+            // Fall back to `openat` if `openat2` is not available. The device ID still reveals a
+            // mount of another file system.
             Err(Errno::ENOSYS | Errno::EPERM) => {}
             entered => return entered,
         }
@@ -251,7 +252,7 @@ mod tests {
     /// child process the directory that contains the mount.
     const BOUND: &str = "QUORATE_TEST_BOUND";
 
-    /// Needs a user who may mount. The mount is in a separate namespace.
+    /// This test needs the permission to mount. It mounts in a separate namespace.
     #[test]
     fn bind_mount_is_not_removed() {
         if let Some(dir) = std::env::var_os(BOUND).map(PathBuf::from) {

@@ -25,8 +25,8 @@ impl Spared {
         Spared { note: state_file(state_dir, &id), directory: directory.to_owned() }
     }
 
-    /// All paths that must not be removed. If no list is stored yet, returns the paths that `steps`
-    /// would remove, and stores them if `keep` is set.
+    /// Returns the stored list of paths that a purge must not remove. If there is no list yet,
+    /// makes one from the paths that `steps` would remove. The new list is stored if `keep` is set.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {
@@ -46,8 +46,8 @@ impl Spared {
             write_state(&self.note, &render(&found)).map_err(failed)?;
             if !found.is_empty() {
                 tracing::warn!(
-                    "file[{}/]: `purge` keeps {}, because it may come from exports of other \
-                     hosts, which this agent does not know yet; if it is not needed, remove it \
+                    "file[{}/]: `purge` keeps {}, because other hosts may export these entries \
+                     and this agent does not know their exports yet; remove unneeded entries \
                      yourself",
                     self.directory.display(),
                     shown(&found)

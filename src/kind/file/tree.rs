@@ -1,8 +1,8 @@
 //! Decides which changes are needed below a directory, given its current and its wanted content.
 //!
 //! Paths are relative to that directory. Unwanted entries are removed only with `purge`. A file
-//! replaces a directory, or the reverse, only with `force`. Paths that another resource manages or
-//! that are on another file system stay unchanged.
+//! replaces a directory, or the reverse, only with `force`. A path stays unchanged if another
+//! resource manages it, or if it is on another file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,10 +11,11 @@ use thiserror::Error;
 
 use super::plan::{Attributes, Ids, Rights, differences, kept};
 
-/// The mode bits that a copy gets from its source: never set-user-id, set-group-id and sticky.
+/// The mode bits that a copy gets from its source. The set-user-id, set-group-id and sticky bits
+/// are never copied.
 pub(super) const COPIED_BITS: u32 = 0o777;
 
-/// The highest number of steps that a message names one by one.
+/// The maximum number of steps that a message lists individually.
 const NAMED_STEPS: usize = 4;
 
 /// The wanted type of an entry.
@@ -200,7 +201,8 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // These replacements need no `force`, because they lose no more data than rewriting a file.
+        // Replacing a link or a file needs no `force`, because it destroys no more data than
+        // rewriting a file does.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }
@@ -267,7 +269,8 @@ fn purge(
         {
             continue;
         }
-        // The parent directory was replaced, which has already removed this entry.
+        // Skip this entry if the plan replaces one of its parent directories, because that step
+        // already removes the entry.
         if replaced(there, wants, path) {
             continue;
         }

@@ -32,7 +32,8 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let help = "name each file, or purge their directory with `purge: true`";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
-    // Warn only about quorate's own variables. Templates of other programs are normal content.
+    // Warn only about quorate's own variables. A file may legitimately contain the template syntax
+    // of another program.
     let ours = |content: &&str| {
         content.split("{{").skip(1).any(|inside| {
             let inside = inside.trim_start();

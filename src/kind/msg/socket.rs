@@ -44,8 +44,8 @@ pub(super) fn send(socket: &Path, bytes: &[u8], what: &str) -> Result<(), String
     }
 }
 
-/// A journal entry with one line for each field. A value with several lines is stored with its
-/// length.
+/// A journal entry with one line for each field. A value that contains line breaks is prefixed with
+/// its length, as the journal protocol requires.
 pub(super) fn journal_entry(message: &Message) -> Vec<u8> {
     let mut entry = Vec::new();
     let priority = message.priority.0.to_string();

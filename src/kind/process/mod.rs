@@ -219,8 +219,8 @@ async fn drain(pumps: &mut JoinSet<()>) {
     let drained = timeout(DRAIN_LIMIT, async { while pumps.join_next().await.is_some() {} }).await;
     if drained.is_err() {
         tracing::debug!("a background process keeps the output of its command open");
-        // Keep reading in the background. Without a reader, the next output of a background process
-        // would kill that process.
+        // Keep reading in the background. If the pipe were closed, a background process would be
+        // killed by `SIGPIPE` at its next write.
         pumps.detach_all();
     }
 }
@@ -256,8 +256,8 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// Must be dropped before `child`: until the child is reaped, the kernel cannot reuse the group
-    /// ID.
+    /// This field must be dropped before `child`. Dropping it kills the group, which is safe only
+    /// until the child is reaped. After that, the kernel may reuse the group ID.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.
@@ -287,7 +287,7 @@ impl Running {
                 cwd = Some(Path::new("/"));
             }
         }
-        // The agent's own token for the cluster must not reach other programs.
+        // Other programs must not see the agent's join token.
         command.env_remove("QUORATE_TOKEN");
         // Other programs must not use the agent's systemd notification socket either.
         command.env_remove("NOTIFY_SOCKET");

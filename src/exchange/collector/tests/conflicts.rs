@@ -1,4 +1,4 @@
-//! Tests conflicts between exporting hosts, and with resources of this host.
+//! Tests conflicts between exports of different hosts, and between exports and local resources.
 
 use super::*;
 use crate::exchange::Content;

@@ -1,5 +1,5 @@
-//! Tests of the collector. Most tests define exports and the rules of a file, and check the result
-//! on the host lb1.
+//! Tests of the collector. Most tests define exports and collect rules, and check the result on the
+//! host lb1.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -99,8 +99,8 @@ fn mistakes(rest: &str) -> Vec<String> {
     found.into_iter().filter(|one| one.is_error()).map(|one| one.message).collect()
 }
 
-/// A site with these exports and rules. The rules are written as maps in flow style. They select
-/// files, and allow any path.
+/// Creates the input of a test from these exports and rules. Each rule is a YAML map in flow style.
+/// The rules select `file` exports and allow any path.
 fn files(exports: Vec<Export>, rules: &[&str]) -> Try {
     let lines: String =
         rules.iter().map(|rule| format!("- {{kind: file, within: /, {rule}}}\n")).collect();
@@ -157,7 +157,7 @@ fn names(collection: &Collection) -> Vec<&str> {
     collection.resources.iter().map(|one| one.id.name()).collect()
 }
 
-/// The identity and the path of each file.
+/// The resource ID and the path of each collected file.
 fn places(collection: &Collection) -> Vec<(String, String)> {
     let path = |one: &Collected| result_path(one.id.name(), &one.fields);
     collection.resources.iter().map(|one| (one.id.to_string(), path(one))).collect()

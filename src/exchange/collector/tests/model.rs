@@ -15,7 +15,7 @@ fn cases() -> u32 {
     std::env::var("QUORATE_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(2_000)
 }
 
-/// A path without empty parts and `.`, in which each `..` is resolved if possible.
+/// Normalises a path: drops empty parts and `.`, and resolves each `..` where possible.
 fn clean(path: &str) -> String {
     let root = path.starts_with('/');
     let mut out: Vec<String> = Vec::new();
@@ -132,7 +132,7 @@ proptest! {
                 prop_assert_eq!(result_path(one.id.name(), &one.fields), wanted);
             }
             ([], None) => prop_assert_eq!(found.held[0].code, ReasonCode::Xc04),
-            // An invalid path is never applied, regardless of its origin.
+            // The collector rejects an invalid path, even if the model computes one.
             ([], Some(wanted)) => {
                 let said = &found.messages;
                 prop_assert_eq!(found.held[0].code, ReasonCode::Xc07, "{} {:?}", wanted, said);

@@ -4,7 +4,7 @@ use super::*;
 use crate::exchange::records::record::{Seal, Sealed};
 use crate::spec::Fields;
 
-/// A host that runs one step after another, like an agent.
+/// A simulated agent, which runs one collector step after another.
 struct Agent {
     site: Try,
     collector: Collector,
@@ -38,7 +38,7 @@ impl Agent {
         self.exports = files.iter().map(one).collect();
     }
 
-    /// Replaces the graph file by one with this rule and the text in `beside`.
+    /// Simulates an edit: the graph file now contains `rule` and the extra YAML in `beside`.
     fn edits(&mut self, beside: &str, rule: &str) {
         let rest = format!("{beside}collect:\n- {{kind: file, within: /, {rule}}}\n");
         self.site.program = Arc::new(program(&rest));
@@ -254,7 +254,7 @@ fn nothing_is_removed_while_exports_are_incomplete() {
     assert_eq!(agent.at(3).resources, removed, "a started removal continues");
 }
 
-/// A site whose rule collects `line` resources, renames them and has `gone: remove`.
+/// A test setup whose rule collects `line` resources, renames them and has `gone: remove`.
 fn lines() -> Try {
     let line = export("web1", "line[a]", &[], &[("file", "/etc/motd"), ("content", "x")]);
     let rule = "collect:\n- {rule: r, kind: line, within: /etc/, where: {host: web1}, gone: \
@@ -279,7 +279,7 @@ fn sealed_to_another() -> Content {
     Content::Sealed(Arc::new(Sealed { open: Fields::new(), seal, bytes: String::new() }))
 }
 
-/// A change that removes something from a site.
+/// A function that removes something from a test setup.
 type Change = fn(&mut Try);
 
 #[test]

@@ -81,7 +81,7 @@ fn setuid_mode_needs_consent() {
     let wanted = "XC06 file[a] from web1: mode 4755 needs allow: [setid]; not applied, rule r";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
-    // A value in the rule itself needs no `allow` entry, but a value from a label does.
+    // A literal value in the rule needs no `allow` entry, but a value from a label does.
     assert_eq!(ids(&files(vec![setid()], &["set: {mode: \"4755\"}"]).run()), ["file[a]"]);
     let labelled = export("web1", "file[a]", &[("m", "4755")], &[("path", "/etc/a")]);
     let found = files(vec![labelled], &["rule: r, set: {mode: \"{{ labels.m }}\"}"]).run();

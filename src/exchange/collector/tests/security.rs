@@ -76,8 +76,8 @@ fn powerful_kind_needs_authenticated_exporter() {
         channels: all(),
     }]);
     assert_eq!(ids(&site.run()), ["exec[x]"]);
-    // Exports count as authenticated from the revision `proved` on. The export was written at
-    // revision 1.
+    // An export counts as authenticated if its revision is at least `proved`. This export was
+    // written at revision 1.
     site.hosts.clear();
     for (proved, wanted) in [(None, 0), (Some(2), 0), (Some(1), 1)] {
         site.proved = proved;

@@ -1,10 +1,12 @@
-//! Plans the transactions that bring the exports of this host in the store up to date. If nothing
-//! differs, there are no transactions. Records of other hosts are never changed.
+//! Plans the transactions that write this host's exports to the store. If the store is already up
+//! to date, the plan is empty. Records of other hosts are never changed.
 //!
 //! If all changes fit into one transaction, they are written at once. Otherwise, the records are
-//! written in several transactions with a new generation number. Collecting hosts accept that
-//! generation only after the last transaction. Fields that do not fit into a record are written
-//! first, as a "body" that is split over several keys. A body is removed when no record refers to
+//! written in several transactions with a new generation number. Collecting hosts use the new
+//! records only after the last transaction.
+//!
+//! Fields that are too large for a record are stored separately, as a "body" that is split over
+//! several keys. Bodies are written before the records. A body is removed when no record refers to
 //! it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +22,8 @@ use crate::ident::{HostName, NAME_BYTES_MAX};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Compare, Op, Txn};
 
-/// The maximum number of operations in one transaction. etcd allows 128, and the publisher record
-/// and the presence record need one each.
+/// The maximum number of operations in one transaction. etcd allows 128. Two are reserved, for the
+/// host's publisher record and its presence record.
 pub const OPS_MAX: usize = 126;
 /// The maximum number of bytes in keys and values of one transaction. etcd allows 1.5 MiB including
 /// all overhead.
@@ -30,20 +32,22 @@ pub const BYTES_MAX: usize = 1 << 20;
 /// One record of this host in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRecord {
-    /// The generation (version number) of the export set with which the record was written.
+    /// The version number ("generation") that the host's export set had when the record was
+    /// written.
     pub generation: u64,
     /// The lifetime of the export.
     pub life: Life,
     /// The digest of the record's content, or `None` if the record cannot be read.
     pub digest: Option<String>,
-    /// If the fields are too large for the record, the digest of the separate body that holds them.
+    /// The digest of the body, if there is one. A body stores fields that are too large for the
+    /// record.
     pub body: Option<String>,
     /// The store revision of the last change.
     pub revision: i64,
     /// Whether some of its fields are sealed.
     pub sealed: bool,
-    /// Whether the record must be rewritten even if it is unchanged, because etcd did not
-    /// authenticate its writer.
+    /// Whether the record was written without etcd authentication. Such a record must be written
+    /// again, even if its content is unchanged.
     pub doubted: bool,
 }
 
@@ -54,24 +58,25 @@ pub struct StoredExports {
     pub revision: Option<i64>,
     /// The publisher record, if it can be read.
     pub publisher: Option<Publisher>,
-    /// All records, including those of earlier runs and other graphs.
+    /// All records, including records from earlier agent processes and from other graph files.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// The numbers of the stored pieces of each body, by the digest of the body.
+    /// Maps the digest of each body (separately stored large fields) to the indexes of its pieces
+    /// in the store.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The durations, in seconds, for which exports are kept alive after the host's presence record
-    /// has expired.
+    /// The export lifetimes that have not expired. A lifetime is the number of seconds for which
+    /// exports stay live after the host has gone offline.
     pub lifetimes: BTreeSet<u64>,
 }
 
 impl StoredExports {
-    /// Marks all records from before this revision for rewriting, because the store did not verify
-    /// their writer.
+    /// Marks all records older than the revision `since`, so that they are written again. etcd did
+    /// not authenticate writers before that revision.
     pub fn doubt_before(&mut self, since: i64) {
         let old = self.records.values_mut().filter(|record| record.revision < since);
         old.for_each(|record| record.doubted = true);
     }
 
-    /// The record at this address and its digest, if some of its fields are sealed.
+    /// The record at this address and its digest. `None` unless the record has sealed fields.
     fn sealed(&self, address: &Address) -> Option<(&OwnRecord, &str)> {
         let known = self.records.get(address).filter(|known| known.sealed)?;
         Some((known, known.digest.as_deref()?))
@@ -90,13 +95,13 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many of the exports stay unchanged because their resource has not succeeded yet.
+    /// How many exports keep their stored version because the local resource has not succeeded yet.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
     /// How many records are removed.
     pub deleted: usize,
-    /// Exports that cannot be published (`XE02 …`).
+    /// One message for each export that cannot be published, such as `XE02 …`.
     pub messages: Vec<String>,
 }
 
@@ -195,7 +200,8 @@ fn make_room(total: &mut usize, address: &Address, export: &WantedExport) -> Res
     Ok(())
 }
 
-/// The wanted exports by address. If two exports with one address differ, the first one stays.
+/// The wanted exports by address. If two different exports have the same address, only the first is
+/// kept.
 fn sorted<'a>(
     me: &HostName,
     wanted: &'a [WantedExport],
@@ -260,9 +266,9 @@ struct Written {
 pub(super) struct Writer<'a> {
     own: &'a StoredExports,
     session: &'a Session,
-    /// The generation of the set that collecting hosts accept now.
+    /// The generation (version number) of the export set that collecting hosts use now.
     closed: u64,
-    /// The generation of the records that are written.
+    /// The generation that the newly written records get.
     generation: u64,
 }
 
@@ -277,7 +283,8 @@ impl Writer<'_> {
             to: export.to.clone(),
             seal: export.seal().cloned(),
         };
-        // Skip the encoding if the strings alone are too large for a record.
+        // Try to store the fields in the record itself, unless their strings already exceed the
+        // size limit.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
             let value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
@@ -295,7 +302,8 @@ impl Writer<'_> {
         Ok(Written { value, body: Some((body, bytes)) })
     }
 
-    /// The condition that nobody else has published for this host in the meantime.
+    /// A transaction condition that fails if another process has published for this host since the
+    /// store was read.
     fn unchanged(&self, me: &HostName) -> Compare {
         match self.own.revision {
             Some(revision) => Compare::Revision(keys::publisher(me), revision),
@@ -304,8 +312,8 @@ impl Writer<'_> {
     }
 
     /// Whether the store already has this record. The record may come from an interrupted
-    /// publication. A record whose generation is higher than the one being written does not count,
-    /// because collecting hosts would not accept it.
+    /// publication. Returns false if the stored record has a higher generation than this plan
+    /// writes, because collecting hosts would not accept that record.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -379,7 +387,8 @@ impl WantedExport {
 }
 
 impl StoredExports {
-    /// Whether a record with this lifetime is live, or becomes live again with this session.
+    /// Whether a stored record with this lifetime is live (not expired) while the agent uses
+    /// `session`.
     fn lives(&self, life: Life, session: &str) -> bool {
         let written = self.publisher.as_ref().map(|publisher| publisher.session.as_str());
         match life {
@@ -391,7 +400,8 @@ impl StoredExports {
 }
 
 impl Writer<'_> {
-    /// The checksum and the body of a record that stays unchanged.
+    /// The checksum and the body digest of the stored record at `address`. `None` if that record
+    /// cannot be kept as it is.
     pub(crate) fn stays(
         &self,
         address: &Address,
@@ -461,8 +471,9 @@ fn texts(value: &Value) -> usize {
     }
 }
 
-/// Splits the operations into transactions. The first one writes a record of the new generation.
-/// From then until the last transaction, collecting hosts keep the previous set.
+/// Splits the operations into transactions. The first transaction always writes a record of the new
+/// generation. This record tells collecting hosts to keep using the previous exports until the last
+/// transaction arrives.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

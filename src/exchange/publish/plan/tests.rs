@@ -1,4 +1,5 @@
-//! Tests the planner on a simulated store. Collecting hosts watch each revision of it.
+//! Tests the planner on a simulated store. A simulated collecting host receives every revision of
+//! that store.
 
 use proptest::prelude::*;
 

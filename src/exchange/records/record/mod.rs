@@ -1,5 +1,6 @@
-//! One export as canonical JSON in the store: its fields, the hosts that may collect it, the names
-//! of its sealed fields, and a reference to large fields that are stored separately.
+//! The record of one export, as canonical JSON in the store. It contains the export's fields, the
+//! hosts that may collect it, and the names of its sealed fields. Large fields are stored
+//! separately, and the record refers to them.
 //!
 //! A record that is not exactly in this format is reported and not applied. It is never repaired.
 //! An unknown key also makes a record invalid, because such a key might restrict who may collect
@@ -20,21 +21,22 @@ use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
 /// The format version of publisher records, presence records and plain export records. A plain
-/// record has no labels, and every host may collect it. Older agents read only this version, so
-/// they skip restricted records instead of ignoring the restriction.
+/// record has no labels, and every host may collect it. Restricted records use a higher version,
+/// which older agents skip. So an older agent cannot overlook a restriction.
 pub(super) const VERSION: u64 = 1;
-/// The format version of records with labels, or for certain hosts only.
+/// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
 /// The format version of records whose lifetime is a duration, or whose fields are stored in a
 /// separate [`Body`].
 const VERSION_WITH_MORE: u64 = 3;
 /// The format version of records with sealed fields.
 const VERSION_WITH_SEAL: u64 = 4;
-/// The version of every kind's field table.
+/// The schema version of the exported fields. It is the same for all kinds.
 const SCHEMA: u64 = 1;
 /// The maximum size of a record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024;
-/// The highest generation. Every JSON reader represents numbers up to this value exactly.
+/// The highest generation (version number of an export set). Every JSON reader represents numbers
+/// up to this value exactly.
 pub const GENERATION_MAX: u64 = 1 << 53;
 
 /// One export, ready to be written.
@@ -42,7 +44,7 @@ pub const GENERATION_MAX: u64 = 1 << 53;
 pub struct Record {
     /// The generation (version number) of the export set that the record belongs to.
     pub generation: u64,
-    /// The session that wrote the record and the time of writing, which listings show. See
+    /// The writer's session ID and the time of writing. Listings of exports show the time. See
     /// [`written_at`].
     pub session: String,
     /// The lifetime of the export.
@@ -68,15 +70,15 @@ pub struct Decoded {
     pub digest: Option<String>,
     /// The export's fields, or the reason why they cannot be read.
     pub content: Content,
-    /// Refers to the fields if they are stored outside the record. In that case, `content` is known
-    /// only after the body has been fetched.
+    /// A reference to the body, which stores fields that are too large for the record. If there is
+    /// a body, `content` is known only after the body has been fetched.
     pub body: Option<Body>,
     /// The names of the sealed fields and the hosts that can decrypt them.
     pub seal: Option<Seal>,
     /// The export's labels. Empty if the record cannot be read.
     pub labels: BTreeMap<String, String>,
-    /// The hosts that may collect the export. If this cannot be read, the whole record is
-    /// unreadable.
+    /// The hosts that may collect the export. If this selector is invalid, the whole record counts
+    /// as unreadable.
     pub to: HostSelector,
     /// When the record was written, by the clock of its host. `None` if the record contains no
     /// time.
@@ -193,7 +195,7 @@ fn written(kind: &str, record: &Record, body: Option<&Body>) -> Vec<u8> {
     })
 }
 
-/// The time in the session text of a record, in seconds since 1970 by its host's clock.
+/// Extracts the time from the text `SESSION@TIME`, in seconds since 1970 by the writer's clock.
 fn written_at(session: &str) -> Option<u64> {
     session.rsplit_once('@')?.1.parse().ok()
 }
@@ -396,8 +398,8 @@ pub struct About<'a> {
     pub seal: Option<&'a Seal>,
 }
 
-/// The digest of the whole content of a record. Without labels, `to` and a seal, this is the digest
-/// of the fields.
+/// The digest of the whole content of a record. It equals the digest of the fields if the record
+/// has no labels, no restriction to certain hosts and no sealed fields.
 pub fn digest_of(fields: &Fields, about: About<'_>) -> String {
     digest_with(digest(fields), about)
 }
@@ -420,7 +422,7 @@ pub const CHUNK_BYTES: usize = 500 << 10;
 /// separate keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Body {
-    /// The digest of the whole body: `sha256:` and hexadecimal digits.
+    /// The digest of the whole body, in the form `sha256:HEX`.
     pub digest: String,
     /// The size of the whole body, in bytes.
     pub size: usize,
@@ -484,7 +486,7 @@ pub const SEALED: &str = "(sealed)";
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
-/// The maximum length of one host's entry in the keys of a seal, in bytes.
+/// The maximum length of one host's entry in [`Seal::keys`], in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
 /// The names of sealed fields and the hosts that can decrypt them.
@@ -497,7 +499,7 @@ pub struct Seal {
     pub keys: BTreeMap<String, String>,
 }
 
-/// The fields of an export with some of them sealed.
+/// The fields of an export that has sealed (encrypted) fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
     /// The fields that every host can read.
@@ -509,7 +511,7 @@ pub struct Sealed {
 }
 
 impl Seal {
-    /// Describes the seal for people: `encrypted for 2 hosts`.
+    /// Describes the encryption for the user, for example `encrypted for 2 hosts`.
     pub fn words(&self) -> String {
         sealed_to(self.keys.len())
     }
@@ -559,7 +561,8 @@ impl Sealed {
     }
 }
 
-/// The seal that a record declares. `to` are the hosts that may collect the record.
+/// Reads the record's `seal`: the names of its encrypted fields and their recipients. `to` selects
+/// the hosts that may collect the record.
 pub(crate) fn named_seal(
     map: &mut serde_json::Map<String, Json>,
     to: &HostSelector,
@@ -571,7 +574,7 @@ pub(crate) fn named_seal(
     Ok(seal)
 }
 
-/// Describes a seal for this number of hosts: `encrypted for 2 hosts`.
+/// Describes the encryption for this number of hosts, for example `encrypted for 2 hosts`.
 pub fn sealed_to(hosts: usize) -> String {
     match hosts {
         1 => "encrypted for 1 host".to_owned(),

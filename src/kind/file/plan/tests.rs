@@ -14,7 +14,7 @@ const FULL: Observed = Directory { attributes: THERE, empty: false };
 const LINK: Observed = Observed::Link { attributes: THERE, same: false };
 const NO_IDS: Ids = Ids { uid: None, gid: None };
 
-/// The plan with the declared mode.
+/// Plans the changes, using the mode that `wanted` declares.
 fn plan(observed: &Observed, wanted: &Wanted, ids: Ids) -> Result<Vec<Action>, Problem> {
     super::plan(observed, wanted, Rights { ids, mode: wanted.mode })
 }

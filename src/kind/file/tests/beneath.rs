@@ -1,4 +1,4 @@
-//! A path that another host has chosen stays below the directory that a collect rule allows.
+//! Tests that a path from another host stays below the directory that a collect rule allows.
 
 use super::*;
 

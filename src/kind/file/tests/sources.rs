@@ -411,7 +411,7 @@ async fn tree_changed_by_others_meanwhile_ends_right() {
     assert_eq!(fs::read_dir(scene.path("dst")).unwrap().count(), 4);
 }
 
-/// Needs a user who may change the owner of files.
+/// This test needs the permission to change the owner of a file.
 #[tokio::test]
 async fn planted_link_on_the_way_does_not_redirect_writes() {
     if !nix::unistd::geteuid().is_root() {

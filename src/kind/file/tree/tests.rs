@@ -1,4 +1,5 @@
-//! Tests the plan of a tree with tables, and with random trees on a simulated file system.
+//! Tests the changes that are planned for a directory tree. Some tests use fixed cases, others use
+//! random trees on a simulated file system.
 
 use proptest::prelude::*;
 
@@ -194,7 +195,8 @@ enum Node {
 
 type Model = BTreeMap<PathBuf, Node>;
 
-/// The entries that a run would find in the model, with their contents compared.
+/// Lists the entries of `model` as a real run would see them, and compares the content of each file
+/// with `source`.
 fn survey(model: &Model, source: &Model) -> BTreeMap<PathBuf, Found> {
     let one = |(path, node): (&PathBuf, &Node)| {
         let (thing, mode) = match node {
