@@ -34,12 +34,12 @@ use tokio::time::timeout;
 mod coming;
 #[path = "exchange/presence.rs"]
 mod presence;
-#[path = "support/etcd.rs"]
-mod program;
 #[path = "exchange/sealed.rs"]
 mod sealed;
+mod support;
 
-use program::{etcd, ports};
+use support::etcd::{etcd, ports};
+use support::process::Process;
 
 /// A time limit that is long enough for every step, even on a loaded machine with two cores.
 const LONG: Duration = Duration::from_secs(60);
@@ -460,7 +460,7 @@ async fn empty_store_withdraws_nothing() {
 
 /// A real agent that uses an existing etcd.
 struct Agent {
-    child: Child,
+    process: Process,
     log: PathBuf,
 }
 
@@ -473,7 +473,8 @@ impl Agent {
         let file = folder.join(format!("{name}.yaml"));
         std::fs::write(&file, graph.replace("DIR", &folder.display().to_string())).expect("a file");
         let log = folder.join(format!("{name}.log"));
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command
             .args(["run", "--hostname", name, "--no-server", "--seeds", &etcd.url(), "--prefix"])
             .arg(folder.join(format!("state-{name}")))
             .args(flags)
@@ -482,21 +483,12 @@ impl Agent {
             .env("QUORATE_LOG", "info,quorate::cluster=debug")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(std::fs::File::create(&log).expect("a log"))
-            .spawn()
-            .expect("the agent starts");
-        Agent { child, log }
+            .stderr(std::fs::File::create(&log).expect("a log"));
+        Agent { process: Process::start(&mut command), log }
     }
 
     fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::Signal;
+use support::process::Process;
 use support::{PROGRAM, Site, state_of, wait_for};
 
 /// Runs an agent to its end from a shell that first executes `before`.
@@ -61,7 +62,7 @@ fn temporary_state_is_removed_even_after_a_kill() {
             .args(["run", "--hostname", "h7", "--tmp-prefix", "yaml"])
             .arg(site.path("site.yaml"));
         command.env("TMPDIR", site.path("")).stderr(Stdio::null());
-        command.spawn().expect("the agent starts")
+        Process::start(&mut command)
     };
     let status = || {
         let mut command = Command::new(PROGRAM);
@@ -70,15 +71,12 @@ fn temporary_state_is_removed_even_after_a_kill() {
     };
     let mut killed = start();
     wait_for(10, "it is found by its name", status);
-    killed.kill().unwrap();
-    killed.wait().unwrap();
+    killed.stop(Signal::SIGKILL).expect("the agent exits");
     assert_eq!(temporary(&site).len(), 1);
     let mut next = start();
     wait_for(10, "it is found by its name", status);
     assert_eq!(temporary(&site).len(), 1, "the killed agent's directory is removed");
-    let pid = nix::unistd::Pid::from_raw(next.id().try_into().unwrap());
-    nix::sys::signal::kill(pid, Signal::SIGTERM).unwrap();
-    assert!(next.wait().unwrap().success());
+    assert!(next.stop(Signal::SIGTERM).expect("the agent exits").success());
     assert_eq!(temporary(&site), [""; 0].map(PathBuf::from));
 }
 
@@ -144,15 +142,13 @@ fn mounted_file_is_kept_after_changes_through_other_path() {
     );
     let mut agent = Command::new("unshare");
     agent.args(["-m", "sh", "-c", &script]).arg(PROGRAM).stderr(Stdio::null());
-    let mut agent = agent.spawn().expect("unshare");
+    let _agent = Process::start(&mut agent);
     let there = || site.read("engine").filter(|text| text.ends_with("10.0.0.7 db\n")).map(drop);
     wait_for(10, "the line is in the mounted file", there);
     let mut engine = std::fs::File::create(site.path("engine")).unwrap();
     engine.write_all(b"127.0.0.1 localhost\n").unwrap();
     drop(engine);
     wait_for(10, "the line is restored without a directory event", there);
-    agent.kill().unwrap();
-    agent.wait().unwrap();
 }
 
 /// Needs root to change the user.

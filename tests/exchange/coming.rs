@@ -1,8 +1,7 @@
 //! Tests with real agents: the order of collected resources, rules with `wait`, exports with
 //! `when: ready`, and the removal of resources whose exports were withdrawn.
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::presence::Site;
 use super::*;
@@ -20,8 +19,7 @@ fn rests(site: &Site) {
 }
 
 fn end(agent: &mut Agent, signal: Signal) {
-    kill(Pid::from_raw(agent.child.id().cast_signed()), signal).expect("it is ours");
-    agent.child.wait().expect("it ends");
+    assert!(agent.process.stop(signal).is_some(), "the agent does not exit: {}", agent.log());
 }
 
 /// When a resource of `lb1` entered its current state.

@@ -236,7 +236,7 @@ fn second_agent_with_same_host_name_publishes_nothing() {
     let other = site.folder.path().join("other");
     std::fs::create_dir(&other).expect("a folder");
     let mut third = Agent::start(&other, &site.etcd, "web1", &exports(&["z"]));
-    let code = third.child.wait().expect("it ends").code();
+    let code = third.process.end().and_then(|status| status.code());
     assert_eq!(code, Some(3), "{}", third.log());
     assert!(third.log().contains("web1"), "{}", third.log());
     assert_eq!(site.keys(), before, "an agent of that name does not even start");
@@ -246,10 +246,9 @@ fn second_agent_with_same_host_name_publishes_nothing() {
 #[test]
 fn host_that_leaves_withdraws_its_exports_at_once() {
     let site = Site::new();
-    let web1 = site.web1(&["a", "b"], &[]);
+    let mut web1 = site.web1(&["a", "b"], &[]);
     site.lists(&["a", "b"]);
-    let pid = nix::unistd::Pid::from_raw(web1.child.id().cast_signed());
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).expect("it is ours");
+    web1.process.signal(nix::sys::signal::Signal::SIGINT);
     let left = Instant::now();
     site.lists(&[]);
     assert!(left.elapsed() < TTL / 3, "the withdrawal took {:?}", left.elapsed());

@@ -9,12 +9,12 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::support::etcd::etcd;
+use crate::support::process::Process;
 use crate::support::{LONG, PROGRAM, wait_with};
 
 /// The addresses of the stored cluster.
@@ -46,7 +46,8 @@ fn state_of_released_version_opens() {
     let folder = tempfile::tempdir().expect("a folder");
     unpack(folder.path());
     let state = folder.path().join("state");
-    let mut agent = Command::new(PROGRAM)
+    let mut command = Command::new(PROGRAM);
+    command
         .args(["run", "--hostname", "compat", "--prefix"])
         .arg(&state)
         .args(ADDRESSES)
@@ -54,9 +55,8 @@ fn state_of_released_version_opens() {
         .arg(folder.path().join("site.yaml"))
         .env("QUORATE_ETCD", etcd())
         .stdin(Stdio::null())
-        .stderr(File::create(folder.path().join("log")).expect("a log"))
-        .spawn()
-        .expect("the agent starts");
+        .stderr(File::create(folder.path().join("log")).expect("a log"));
+    let mut agent = Process::start(&mut command);
     let status = |words: &[&str]| -> Option<Value> {
         let output = Command::new(PROGRAM).args(words).arg("--prefix").arg(&state).output().ok()?;
         serde_json::from_slice(&output.stdout).ok()
@@ -106,9 +106,7 @@ fn state_of_released_version_opens() {
     }
     let snapshots = said(&["cluster", "snapshot", "list"], Some(&state));
     assert!(snapshots.contains("20261221T232301Z-1797895381-asked"), "{snapshots}");
-    let process = i32::try_from(agent.id()).expect("a process id");
-    kill(Pid::from_raw(process), Signal::SIGTERM).expect("the agent runs");
-    assert!(agent.wait().expect("it ends").success(), "{}", log());
+    assert!(agent.stop(Signal::SIGTERM).is_some_and(|status| status.success()), "{}", log());
     fs::remove_dir_all(FILES).expect("the files of this test");
 }
 

@@ -150,6 +150,7 @@ fn host_rejoins_after_its_state_directory_was_deleted() {
         }
         third.refused(3, taken);
         assert!(!hosts[2].state().exists(), "a refused start made a folder");
+        assert!(began.elapsed().as_secs() < LONG, "the host name stays taken");
     };
     third.role(LONG, "voter");
     healthy(&[&first, &second, &third], 3);

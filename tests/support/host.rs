@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -36,6 +36,7 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
 /// Restarts a killed agent until the start succeeds. If the agent was killed before it had saved
 /// its identity, its host name stays in use until the old lease expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
+    let deadline = Instant::now() + Duration::from_secs(2 * LONG);
     loop {
         let mut agent = start();
         let refused = wait_with(
@@ -50,6 +51,7 @@ pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
             return agent;
         }
         agent.end(LONG);
+        assert!(Instant::now() < deadline, "the host name stays taken:\n{}", agent.log());
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod authority;
 pub(crate) mod etcd;
 pub(crate) mod host;
 pub(crate) mod in_process;
+pub(crate) mod process;
 mod program;
 pub(crate) mod writer;
 

@@ -2,19 +2,23 @@
 //!
 //! Needs the etcd program, like `tests/etcd.rs`.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::Signal;
 
 use super::support::etcd::{etcd, ports};
+use super::support::process::Process;
 use super::support::{PROGRAM, Site, state_of, wait_for};
 
 /// An agent of a cluster. When dropped, it gets a signal and time to stop its etcd.
-struct Host(Child);
+struct Host(Process);
 
 impl Host {
     /// Runs the graph `NAME.yaml` of the site on the host with this name.
     fn start(site: &Site, name: &str, flags: &[String]) -> Host {
         let log = std::fs::File::create(site.path(&format!("{name}.log"))).expect("a log");
-        let child = Command::new(PROGRAM)
+        let mut command = Command::new(PROGRAM);
+        command
             .args(["run", "--hostname", name, "--prefix"])
             .arg(site.path(&format!("{name}.state")))
             .args(flags)
@@ -23,19 +27,15 @@ impl Host {
             .env("QUORATE_ETCD", etcd())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("the agent starts");
-        Host(child)
+            .stderr(log);
+        Host(Process::start(&mut command))
     }
 }
 
 impl Drop for Host {
     fn drop(&mut self) {
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(self.0.id()).expect("a process id"));
-        // Ignore errors: the agent may have exited already.
-        let _sent = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
-        self.0.wait().expect("a child of ours");
+        let has_exited = self.0.stop(Signal::SIGTERM).is_some();
+        assert!(has_exited || std::thread::panicking(), "the agent does not exit after SIGTERM");
     }
 }
 

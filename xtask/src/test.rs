@@ -2,22 +2,22 @@
 //!
 //! Without a container engine, tests that need one are skipped with a note. On CI, a missing engine
 //! is a failure. Up to three failed tests run a second time, one at a time. The table names the
-//! tests that passed only on the second attempt.
+//! tests that passed only on the second attempt. A test that hangs is killed and counts as failed.
 
 mod kinds;
 mod outcome;
 mod programs;
+mod watchdog;
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, ExitStatus, Stdio};
-use std::time::Instant;
+use std::process::{Command, ExitCode, ExitStatus};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 
 use self::kinds::{Kind, Lane, Runner};
-use self::outcome::{Counts, Row};
+use self::outcome::{Counts, Progress, Row};
 use self::programs::Built;
 use crate::image;
 use crate::paths::{self, Exit};
@@ -229,7 +229,7 @@ fn without_engine(kind: &Kind, ci: bool) -> Row {
     let note = "no container engine answers; see `cargo xtask doctor`";
     println!("{note}");
     let counts = Counts { passed: 0, failed: usize::from(ci) };
-    Row { kind: kind.name.clone(), counts, took: std::time::Duration::ZERO, note: note.into() }
+    Row { kind: kind.name.clone(), counts, took: Duration::ZERO, note: note.into() }
 }
 
 /// Returns the etcd of a Debian release, or why it is not available.
@@ -244,7 +244,7 @@ fn without_etcd(kind: &Kind, why: &str) -> Row {
     let note = format!("not run, no etcd: {why}");
     println!("{note}");
     let counts = Counts { passed: 0, failed: 0 };
-    Row { kind: kind.name.clone(), counts, took: std::time::Duration::ZERO, note }
+    Row { kind: kind.name.clone(), counts, took: Duration::ZERO, note }
 }
 
 /// Returns an etcd for the tests. Without one, the tests that need it fail and explain what to do.
@@ -262,7 +262,7 @@ struct FirstRun<'a> {
     means: TestEnvironment,
     tally: Tally,
     status: ExitStatus,
-    took: std::time::Duration,
+    took: Duration,
 }
 
 impl<'a> FirstRun<'a> {
@@ -353,21 +353,31 @@ fn with_low_priority(command: Command) -> Command {
     nice
 }
 
+/// Runs one program, and forwards and counts its output. A program that hangs is killed.
 fn follow(
     command: &mut Command,
     tally: &mut Tally,
     output: &mut Output,
 ) -> anyhow::Result<ExitStatus> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut child =
-        command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
-    let stdout = child.stdout.take().context("the child's output is not a pipe")?;
-    for line in BufReader::new(stdout).lines() {
-        let line = line.context("cannot read the output of the tests")?;
-        output.line(&line);
-        tally.line(&line);
+    let mut progress = Progress::default();
+    let ended = watchdog::run(command, MAX_SILENCE, |line| {
+        output.line(line);
+        tally.line(line);
+        progress.line(line);
+    })?;
+    if ended.has_hung {
+        let minutes = MAX_SILENCE.as_secs() / 60;
+        output.line(&format!("the tests printed nothing for {minutes} minutes"));
+        // The killed program cannot print its last lines, so print and count them here.
+        for line in progress.missing_lines() {
+            output.line(&line);
+            tally.line(&line);
+        }
     }
-    child.wait().context("cannot wait for the tests")
+    for process in &ended.killed {
+        output.line(&format!("killed a process of the tests: {process}"));
+    }
+    Ok(ended.status)
 }
 
 /// Returns the names of all property tests in the agent's library.
@@ -433,6 +443,10 @@ const THREADS: &str = "RUST_TEST_THREADS";
 /// waiting.
 const MIN_WAITING: usize = 4;
 
+/// A test program that prints nothing for this long is killed. The slowest test takes about two
+/// minutes on a busy machine.
+const MAX_SILENCE: Duration = Duration::from_mins(8);
+
 /// With more failures than this, there is no second attempt.
 const MAX_REPEATED: usize = 3;
 
@@ -483,7 +497,7 @@ impl Tally {
         let row = |kind: &str, counts| Row {
             kind: kind.into(),
             counts,
-            took: std::time::Duration::ZERO,
+            took: Duration::ZERO,
             note: String::new(),
         };
         let mut rows = vec![row(&kind.name, counts)];

@@ -1,5 +1,6 @@
 //! Reads the results of tests from their output, and formats the table of results.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Numbers of tests by result.
@@ -55,6 +56,46 @@ pub(super) fn test_of_line(line: &str) -> Option<(&str, bool)> {
         "ok" => Some((name, true)),
         "FAILED" => Some((name, false)),
         _ => None,
+    }
+}
+
+/// Tracks which tests of a running libtest program have finished.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// How many tests the program has announced. `None` after it has printed its summary.
+    announced: Option<usize>,
+    finished: Counts,
+    ignored: usize,
+    /// The tests that have started but have no result yet. libtest names a test early only if it is
+    /// slow, or if tests run one at a time.
+    unfinished: BTreeSet<String>,
+}
+
+impl Progress {
+    /// Reads the next line of the program's output.
+    pub(super) fn line(&mut self, line: &str) {
+        if let Some((count, _)) = line.strip_prefix("running ").and_then(|it| it.split_once(' ')) {
+            self.announced = count.parse().ok();
+        } else if line.starts_with("test result: ") {
+            *self = Progress::default();
+        } else if let Some((name, passed)) = test_of_line(line) {
+            self.finished += Counts { passed: usize::from(passed), failed: usize::from(!passed) };
+            self.unfinished.remove(name);
+        } else if let Some(rest) = line.strip_prefix("test ") {
+            let slow = rest.split_once(" has been running for over ").map(|(name, _)| name);
+            self.unfinished.extend(slow.or(rest.strip_suffix(" ... ")).map(Into::into));
+            self.ignored += usize::from(rest.contains(" ... ignored"));
+        }
+    }
+
+    /// The lines that the program would print if all tests without a result had failed.
+    pub(super) fn missing_lines(&self) -> Vec<String> {
+        let Some(announced) = self.announced else { return Vec::new() };
+        let passed = self.finished.passed;
+        let failed = announced.saturating_sub(passed + self.ignored);
+        let summary = format!("test result: FAILED. {passed} passed; {failed} failed");
+        let results = self.unfinished.iter().map(|name| format!("test {name} ... FAILED"));
+        results.chain([summary]).collect()
     }
 }
 
@@ -120,6 +161,28 @@ pub(super) fn table(rows: &[Row]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn missing_lines(output: &str) -> Vec<String> {
+        let mut progress = Progress::default();
+        output.lines().for_each(|line| progress.line(line));
+        progress.missing_lines()
+    }
+
+    #[test]
+    fn tests_without_a_result_count_as_failed() {
+        let output = "running 4 tests\ntest a has been running for over 60 seconds\n\
+            test b has been running for over 60 seconds\ntest a ... ok\ntest c ... ignored";
+        let expected = ["test b ... FAILED", "test result: FAILED. 1 passed; 2 failed"];
+        assert_eq!(missing_lines(output), expected);
+        let expected = ["test a ... FAILED", "test result: FAILED. 0 passed; 1 failed"];
+        assert_eq!(missing_lines("running 1 test\ntest a ... "), expected);
+    }
+
+    #[test]
+    fn no_line_is_missing_after_the_summary() {
+        let output = "running 1 test\ntest a ... ok\ntest result: ok. 1 passed; 0 failed";
+        assert_eq!(missing_lines(output), [""; 0]);
+    }
 
     #[test]
     fn counts_are_read_from_summary_lines() {
