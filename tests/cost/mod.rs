@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::support::{Agent, PROGRAM, Site, wait_for};
+use crate::support::{Agent, LONG, PROGRAM, Site, wait_for};
 
 /// A graph of this many files in `DIR/target`.
 fn files(n: usize) -> String {
@@ -74,12 +74,13 @@ fn idle_agent_with_1000_files_stays_asleep() {
     let targets = handles.filter_map(|handle| std::fs::read_link(handle.ok()?.path()).ok());
     let instances = targets.filter(|to| to == Path::new("anon_inode:inotify")).count();
     assert_eq!(instances, 1);
-    let before = switches(agent.pid());
-    std::thread::sleep(Duration::from_secs(3));
-    let woken = switches(agent.pid()) - before;
-    // Allow a few wake-ups, because other tests use the same folder. A polling agent would wake up
-    // far more often.
-    assert!(woken <= 10, "woken {woken} times in three seconds although nothing happened");
+    // The agent also watches the parent directories, where other tests create files. So wait for a
+    // quiet period. An agent that polls would never have one.
+    wait_for(LONG, "three seconds with at most 10 wake-ups", || {
+        let before = switches(agent.pid());
+        std::thread::sleep(Duration::from_secs(3));
+        (switches(agent.pid()) - before <= 10).then_some(())
+    });
 }
 
 #[test]
