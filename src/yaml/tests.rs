@@ -164,6 +164,17 @@ fn whole_numbers_are_read_as_yaml_1_1_writes_them() {
     }
 }
 
+#[test]
+fn document_after_an_empty_one_is_rejected() {
+    let messages = |text: &str| {
+        let mut sink = Findings::default();
+        tree::parser::document(text, &mut sink);
+        sink.found.len()
+    };
+    assert_eq!(messages("graph: a\n---\n---\n"), 0);
+    assert_eq!(messages("graph: a\n---\n---\ngraph: b\n"), 1);
+}
+
 /// A valid file, in which a part is replaced by a piece of another text.
 fn mutated() -> impl Strategy<Value = String> {
     let bases = prop::sample::select(vec![example('a'), RICH.into(), EDGES.into(), TYPES.into()]);

@@ -346,7 +346,8 @@ pub fn read(path: &Path) -> Result<String, String> {
 fn too_large(path: &Path) -> String {
     let most = TEXT_BYTES_MAX >> 20;
     format!(
-        "{} cannot be read: it is larger than {most} MiB; split the graph over hosts or files",
+        "{} cannot be read: it is larger than {most} MiB; give each host its own file, or move \
+         large contents to `source` files",
         path.display()
     )
 }

@@ -42,7 +42,8 @@ pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("the file is larger than {} MiB", TEXT_BYTES_MAX >> 20);
         sink.add(
-            Diagnostic::error(START, message).with_help("split the graph over hosts or files"),
+            Diagnostic::error(START, message)
+                .with_help("give each host its own file, or move large contents to `source` files"),
         );
         return None;
     }
@@ -181,7 +182,10 @@ impl<'a> Builder<'a> {
             match event {
                 Event::DocumentStart(_) => documents += 1,
                 Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
-                event if documents > 1 => return self.second_document(&event, span),
+                // Accept a final `---`. It starts an empty document, so no content is lost.
+                Event::Scalar(text, ScalarStyle::Plain, 0, None)
+                    if documents > 1 && text.is_empty() => {}
+                _ if documents > 1 => return self.second_document(span),
                 event => self.event(event, span)?,
             }
         }
@@ -361,11 +365,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn second_document(&mut self, event: &Event<'_>, span: Span) -> Result<(), Stop> {
-        // Accept a final `---`. It starts an empty document, so no content is lost.
-        if matches!(event, Event::Scalar(text, ScalarStyle::Plain, 0, None) if text.is_empty()) {
-            return Ok(());
-        }
+    fn second_document(&mut self, span: Span) -> Result<(), Stop> {
         let found = Diagnostic::error(
             span,
             "a graph file has only one YAML document; a second one starts here",
