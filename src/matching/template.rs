@@ -105,7 +105,8 @@ impl Template {
 /// The directory at the start of a path template, before the first expression. `None` if that
 /// directory is `/`.
 pub fn literal_prefix(source: &str) -> Option<&str> {
-    let end = source.find("{{").or_else(|| source.find("{%")).unwrap_or(source.len());
+    let end = ["{{", "{%", "{#"].iter().filter_map(|tag| source.find(tag)).min();
+    let end = end.unwrap_or(source.len());
     let slash = source.get(..end)?.rfind('/')?;
     source.get(..=slash).filter(|prefix| prefix.starts_with('/') && *prefix != "/")
 }

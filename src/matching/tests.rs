@@ -153,6 +153,8 @@ fn value_in_a_path_is_a_single_part_of_it() {
     assert_eq!(literal_prefix("/{{ host }}"), None);
     assert_eq!(literal_prefix("/srv/up"), Some("/srv/"));
     assert_eq!(literal_prefix("{{ host }}/a"), None);
+    assert_eq!(literal_prefix("/srv/{% if a %}b/{% endif %}{{ host }}"), Some("/srv/"));
+    assert_eq!(literal_prefix("/srv/{# a/b #}{{ host }}"), Some("/srv/"));
 }
 
 #[test]
