@@ -229,7 +229,8 @@ fn explain_current_exports(
         }
         _ => Policy::Absent,
     };
-    let all = Request::Exports { from: None, channel: None, kind: None, in_full: false };
+    let all =
+        Request::Exports { from: None, channel: None, kind: None, name: None, in_full: false };
     let proved = match site::ask(which, &all) {
         Ok(Answer::Exports(found)) => {
             found.rows.iter().filter(|row| row.proved).map(|row| row.revision).min()

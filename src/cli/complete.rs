@@ -50,7 +50,9 @@ pub(super) fn run(args: Args) -> ExitCode {
 fn words(args: Args) -> BTreeSet<String> {
     let request = match args.what {
         What::Hosts => Request::Hosts,
-        What::Exports => Request::Exports { from: None, channel: None, kind: None, in_full: false },
+        What::Exports => {
+            Request::Exports { from: None, channel: None, kind: None, name: None, in_full: false }
+        }
         What::Deploys => return deploy::numbers(args.which),
     };
     let all: Vec<String> = match ask(&args.which, &request) {

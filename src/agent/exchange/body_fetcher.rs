@@ -72,7 +72,8 @@ impl Fetching {
     }
 }
 
-async fn fetch(store: &dyn Store, from: &HostName, body: &Body) -> Content {
+/// Reads the fields of one large export. Retries while the store does not answer.
+pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &Body) -> Content {
     let mut bytes = Vec::with_capacity(body.size);
     for number in 0..body.chunks() {
         let key = keys::chunk(from, &body.digest, number);

@@ -25,7 +25,7 @@ use crate::ident::HostName;
 use crate::seal::PrivateKey;
 use crate::store::{Snapshot, Store, StoreError};
 
-mod body_fetcher;
+pub(super) mod body_fetcher;
 mod cache;
 pub(super) mod convergence;
 mod follower;

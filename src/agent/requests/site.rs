@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::read_records;
 use crate::cluster::shell::requests::expel::Revoked;
 use crate::cluster::shell::{self as cluster, Operator};
@@ -99,11 +100,13 @@ impl SiteRequests {
             Request::Decommission { host, undo } => self.decommission(&host, undo).await,
             Request::Policy => self.policy().await.map(Answer::Policy),
             Request::SetPolicy { policy } => self.set_policy(policy).await,
-            Request::Exports { from, channel, kind, in_full } => {
+            Request::Exports { from, channel, kind, name: export, in_full } => {
                 let from = from.as_deref().map(name).transpose()?;
                 let parts = self.read(channel.as_deref(), kind.as_deref()).await?;
-                let wanted = ListFilter { from: from.as_ref(), kind: kind.as_deref(), in_full };
-                Ok(Answer::Exports(listing::list(&parts, wanted)))
+                let (from, kind, name) = (from.as_ref(), kind.as_deref(), export.as_deref());
+                let mut listing = listing::list(&parts, ListFilter { from, kind, name, in_full });
+                self.fetch_bodies(&mut listing.rows).await?;
+                Ok(Answer::Exports(listing))
             }
             Request::Purge { from, dry } => self.purge(from.as_deref(), dry).await,
             Request::Expel { host } => self.expel(&host).await,
@@ -124,6 +127,16 @@ impl SiteRequests {
             keys: read(keys).await?,
             proved: self.granted.borrow().proved,
         })
+    }
+
+    /// Adds the fields of large exports, which the store keeps outside their records.
+    async fn fetch_bodies(&self, rows: &mut [Row]) -> Result<(), Refusal> {
+        for row in rows {
+            if let Some(body) = row.missing_body.take() {
+                row.add_fields(body_fetcher::fetch(&*self.store, &name(&row.from)?, &body).await);
+            }
+        }
+        Ok(())
     }
 
     async fn label(
@@ -598,6 +611,24 @@ mod tests {
         let plan = plan(host, &StoredExports::default(), wanted, &session);
         for txn in plan.bodies.into_iter().chain(plan.txns) {
             assert!(requests.store.txn(txn).await.unwrap().applied);
+        }
+    }
+
+    #[tokio::test]
+    async fn large_export_is_listed_as_live_with_its_fields() {
+        let (requests, content) = (requests(), "x".repeat(600 << 10));
+        let fields = Fields::from([("content", Value::Str(content.clone()))]);
+        let large = WantedExport::plain("default", "file", "a", fields);
+        let large = WantedExport { life: Life::Permanent, ..large };
+        publish(&requests, &HostName::parse("web1").unwrap(), &[large]).await;
+        for in_full in [false, true] {
+            let request = serde_json::json!({"exports": {"in_full": in_full}});
+            let answer = requests.answer(serde_json::from_value(request).unwrap()).await;
+            let Answer::Exports(listing) = answer else { panic!("no listing") };
+            let row = &listing.rows[0];
+            assert_eq!((&*row.state, &row.why), ("live", &None));
+            let listed = row.fields.as_ref().map(|fields| fields["content"] == content);
+            assert_eq!(listed, in_full.then_some(true));
         }
     }
 

@@ -49,7 +49,7 @@ pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, Comm
         return Err(CommandError::unexpected());
     };
     let from = Some(host.to_string());
-    let own = Request::Exports { from, channel: None, kind: None, in_full: true };
+    let own = Request::Exports { from, channel: None, kind: None, name: None, in_full: true };
     let own = request_listing(which, &own)?;
     let labels = hosts.into_iter().find(|row| row.host == host.as_str()).map(|row| row.labels);
     let me = ThisHost { labels: labels.unwrap_or_default(), ..ThisHost::new(host) };

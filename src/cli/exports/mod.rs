@@ -129,6 +129,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
                 from: from.clone(),
                 channel: channel.clone(),
                 kind: kind.clone(),
+                name: None,
                 in_full: *json,
             };
             request_listing(which, &request).and_then(|listing| match json {
@@ -163,8 +164,15 @@ fn get(
         return Err(CommandError::failed(format!("write KIND[NAME] instead of `{export}`")));
     };
     let (from_host, kind) = (from.map(str::to_owned), Some(kind.to_owned()));
-    let request = Request::Exports { from: from_host, channel: None, kind, in_full: true };
+    let request = Request::Exports {
+        from: from_host,
+        channel: None,
+        kind,
+        name: Some(name.to_owned()),
+        in_full: true,
+    };
     let mut found = request_listing(which, &request)?;
+    // An older agent ignores the name in the request.
     found.rows.retain(|row| row.name == name);
     if found.rows.is_empty() {
         let of = from.map(|from| format!(" by {from}")).unwrap_or_default();

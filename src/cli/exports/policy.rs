@@ -140,7 +140,8 @@ fn check(args: &WithFile) -> Result<String, CommandError> {
     let count = rules.len();
     let judge = Policy::Rules(rules).judge().map_err(CommandError::failed)?;
     let which = &args.ask.which;
-    let all = Request::Exports { from: None, channel: None, kind: None, in_full: false };
+    let all =
+        Request::Exports { from: None, channel: None, kind: None, name: None, in_full: false };
     let Answer::Exports(listing) = ask(which, &all)? else {
         return Err(CommandError::unexpected());
     };

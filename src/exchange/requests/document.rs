@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::Listing;
-use crate::exchange::records::record::{Seal, Sealed, json_fields, values};
+use crate::exchange::records::record::{
+    Seal, Sealed, json_fields, labels_of_json, labels_to_json, values,
+};
 use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
 use crate::ident::HostName;
 use crate::spec::HostSelector;
@@ -45,6 +47,9 @@ struct One {
     labels: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     to: Option<Vec<String>>,
+    /// Selects the collecting hosts by their labels, instead of `to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    to_labels: Option<Json>,
     /// The export's fields. If they cannot be read, `unreadable` gives the reason.
     #[serde(default)]
     fields: serde_json::Map<String, Json>,
@@ -98,6 +103,7 @@ impl From<Listed> for Document {
                 to: row.to.iter().cloned().collect(),
             }),
             to: Some(row.to),
+            to_labels: row.to_labels,
             fields: row.fields.unwrap_or_default(),
             unreadable: None,
         });
@@ -135,7 +141,11 @@ pub fn parse(text: &str) -> Result<ExportsDocument, String> {
             (None, Err(content)) => content,
         };
         let address = Address { channel: one.channel, kind: one.kind, from, name: one.name };
-        let to = one.to.map_or_else(HostSelector::everybody, HostSelector::Names);
+        let to = match one.to_labels {
+            Some(labels) => labels_of_json(labels)
+                .ok_or_else(|| format!("{} has an invalid `to_labels`", address.id()))?,
+            None => one.to.map_or_else(HostSelector::everybody, HostSelector::Names),
+        };
         let (labels, revision) = (one.labels, one.revision);
         let export = Export { address: address.clone(), content, revision, labels, to };
         if exports.insert(address.clone(), Arc::new(export)).is_some() {
@@ -167,8 +177,7 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // The document contains no host labels, so a selector by label cannot be evaluated
-            // later. To be safe, write an empty list of recipients.
+            // Write an empty list, since a missing `to` would mean that every host may collect.
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;
@@ -180,6 +189,7 @@ pub fn write(exports: &[Arc<Export>]) -> String {
             revision: export.revision,
             labels: export.labels.clone(),
             to,
+            to_labels: labels_to_json(&export.to),
             fields,
             unreadable,
             sealed,
@@ -197,6 +207,15 @@ fn names(seal: &Seal) -> Names {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn export_for_labelled_hosts_keeps_its_selector() {
+        let text = r#"{"v":1,"exports":[{"from":"web1","kind":"file","name":"a"}]}"#;
+        let labels = [("role".to_owned(), crate::spec::rule::LabelTest::Exists(true))];
+        let plain = Export::clone(&parse(text).unwrap().exports[0]);
+        let exports = [Arc::new(Export { to: HostSelector::Labels(labels.into()), ..plain })];
+        assert_eq!(parse(&write(&exports)).unwrap().exports, exports);
+    }
 
     #[test]
     fn exports_document_is_read_as_written() {

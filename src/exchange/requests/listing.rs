@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use super::{HostRow, Listing};
 use crate::exchange::records::host::{Presence, Publisher};
 use crate::exchange::records::keys::Key;
-use crate::exchange::records::record::{Life, json_fields};
+use crate::exchange::records::record::{Body, Life, SEALED, json_fields};
 use crate::exchange::records::{keys, record};
 use crate::exchange::sealing::Keys;
 use crate::exchange::site::hosts::{HostRecord, host_of, hosts_prefix};
@@ -34,6 +34,9 @@ pub struct Row {
     pub name: String,
     /// The hosts that may collect the export.
     pub to: Vec<String>,
+    /// The label tests in the format of the store, if `to` selects hosts by their labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_labels: Option<Json>,
     /// `session`, `permanent` or a duration.
     pub life: String,
     /// One of `live`, `gone` (expired after its host went offline), `decommissioned`, `denied` (by
@@ -61,6 +64,20 @@ pub struct Row {
     /// The export's fields, if the request asked for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Map<String, Json>>,
+    /// Where to fetch the fields, if the request asked for them and they are outside the record.
+    #[serde(skip)]
+    pub missing_body: Option<Body>,
+}
+
+impl Row {
+    /// Adds the fields that were fetched from [`Row::missing_body`], or the reason for a failure.
+    pub fn add_fields(&mut self, content: Content) {
+        self.fields = content.open().map(json_fields);
+        self.fields.iter_mut().for_each(|fields| drop(fields.remove(SEALED)));
+        if let (Content::Broken(why), "live") = (content, self.state.as_str()) {
+            (self.state, self.why) = ("unreadable".to_owned(), Some(why));
+        }
+    }
 }
 
 /// The data in the store, one snapshot for each prefix.
@@ -180,13 +197,15 @@ pub struct ListFilter<'a> {
     pub from: Option<&'a HostName>,
     /// Only records of this kind.
     pub kind: Option<&'a str>,
+    /// Only records with this name.
+    pub name: Option<&'a str>,
     /// Whether to include the fields.
     pub in_full: bool,
 }
 
 /// The records, sorted by host, kind and name.
 pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
-    let ListFilter { from, kind, in_full } = wanted;
+    let ListFilter { from, kind, name, in_full } = wanted;
     let hosts = Hosts::of(parts);
     let policy = parts.policy.entries.iter().find(|entry| entry.key == policy::key());
     let policy = policy.map_or(Policy::Absent, |entry| Policy::decode(&entry.value));
@@ -197,7 +216,8 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
         if from.is_some_and(|from| *from != address.from) {
             continue;
         }
-        if kind.is_some_and(|kind| *kind != address.kind) {
+        if kind.is_some_and(|it| *it != address.kind) || name.is_some_and(|it| *it != address.name)
+        {
             continue;
         }
         let decoded = record::decode(&address.kind, &entry.value);
@@ -214,7 +234,9 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
         let (state, why) = match (&decoded.content, ruling) {
             _ if said.decommissioned => ("decommissioned", None),
             _ if !lives => ("gone", None),
-            (Content::Unknown(why) | Content::Broken(why), _) => ("unreadable", Some(why.clone())),
+            (Content::Unknown(why) | Content::Broken(why), _) if decoded.body.is_none() => {
+                ("unreadable", Some(why.clone()))
+            }
             (_, Ruling::Denied(rule)) => ("denied", Some(format!("policy rule {rule}"))),
             _ => ("live", None),
         };
@@ -227,6 +249,7 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
             kind,
             name,
             to: to(&decoded.to),
+            to_labels: record::labels_to_json(&decoded.to),
             life: decoded.life.to_string(),
             state: state.to_owned(),
             why,
@@ -237,6 +260,7 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
             labels: decoded.labels,
             sealed: sealed.into_iter().collect(),
             fields,
+            missing_body: decoded.body.filter(|_| in_full),
         });
     }
     rows.sort_by(|a, b| {
@@ -387,7 +411,8 @@ mod tests {
         assert_eq!(rows, wanted);
         assert_eq!((listing.revision, &listing.rows[0].to), (90, &vec!["lb*".to_owned()]));
         let web3 = HostName::parse("web3").unwrap();
-        let wanted = ListFilter { from: Some(&web3), kind: Some("file"), in_full: true };
+        let wanted =
+            ListFilter { from: Some(&web3), kind: Some("file"), name: None, in_full: true };
         let one = list(&parts(), wanted);
         assert_eq!(one.rows[0].fields.as_ref().unwrap()["content"], "x");
     }

@@ -51,6 +51,8 @@ pub enum Request {
         channel: Option<String>,
         /// Only records of this kind.
         kind: Option<String>,
+        /// Only records with this name.
+        name: Option<String>,
         /// Whether to include the fields.
         in_full: bool,
     },

@@ -249,7 +249,7 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
     let with_terms = map.contains_key("labels") || map.contains_key("to");
     let apart = form >= VERSION_WITH_MORE && map.contains_key("body");
     let said =
-        if apart { RecordError::Apart(named_body(&mut map)?) } else { RecordError::of(&mut map)? };
+        if apart { StoredFields::Body(named_body(&mut map)?) } else { StoredFields::of(&mut map)? };
     let (labels, to) = match form {
         VERSION_WITH_TERMS | VERSION_WITH_SEAL => terms(&mut map)?,
         VERSION_WITH_MORE if with_terms => terms(&mut map)?,
@@ -272,15 +272,15 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
 }
 
 /// The fields in a record, or a reference to the body that contains them.
-enum RecordError {
-    Here(serde_json::Map<String, Json>),
-    Apart(Body),
+enum StoredFields {
+    Inline(serde_json::Map<String, Json>),
+    Body(Body),
 }
 
-impl RecordError {
+impl StoredFields {
     fn of(map: &mut serde_json::Map<String, Json>) -> Result<Self, Content> {
         match map.remove("fields") {
-            Some(Json::Object(fields)) => Ok(RecordError::Here(fields)),
+            Some(Json::Object(fields)) => Ok(StoredFields::Inline(fields)),
             _ => Err(broken("the record has no fields")),
         }
     }
@@ -288,7 +288,7 @@ impl RecordError {
     /// The content, if it matches the digest that the record declares.
     fn check(self, declared: &str, about: About<'_>) -> Result<(Content, Option<Body>), Content> {
         let (found, content, body) = match self {
-            RecordError::Here(fields) => {
+            StoredFields::Inline(fields) => {
                 let fields = values(fields)?;
                 let found = digest(&fields);
                 let content = match about.seal {
@@ -297,7 +297,7 @@ impl RecordError {
                 };
                 (found, content, None)
             }
-            RecordError::Apart(body) => (body.digest.clone(), body.unread(), Some(body)),
+            StoredFields::Body(body) => (body.digest.clone(), body.unread(), Some(body)),
         };
         if digest_with(found, about) != declared {
             return Err(broken("the digest does not match the fields"));
@@ -474,7 +474,7 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
     let size = size.ok_or_else(|| broken("the record has no size for its body"))?;
     match usize::try_from(size) {
         Ok(size) if (1..=BODY_BYTES_MAX).contains(&size) => Ok(Body { digest, size }),
-        _ => Err(broken(format!("the body has {size} bytes, the limit is {BODY_BYTES_MAX}"))),
+        _ => Err(broken(format!("the body has {size} bytes, the limit is {BODY_BYTES_MAX} bytes"))),
     }
 }
 
@@ -624,6 +624,17 @@ pub(crate) fn to_wire(to: &HostSelector) -> To {
                 .collect(),
         ),
     }
+}
+
+/// The label tests of a selector as JSON. `None` if the selector names its hosts.
+pub(crate) fn labels_to_json(to: &HostSelector) -> Option<Json> {
+    let To::Labels(labels) = to_wire(to) else { return None };
+    serde_json::to_value(labels).ok()
+}
+
+/// Reads the result of [`labels_to_json`].
+pub(crate) fn labels_of_json(labels: Json) -> Option<HostSelector> {
+    of_wire(To::Labels(serde_json::from_value(labels).ok()?)).ok()
 }
 
 fn label(matcher: &Matcher) -> Label {
