@@ -11,6 +11,7 @@ use quorate::cluster::records::keys::HostRecord;
 use quorate::cluster::shell::etcd::users::Grants;
 use quorate::cluster::shell::{ClusterHandle, mint};
 
+use crate::support::authority::Authority;
 use crate::support::in_process::{Site, etcdctl, healthy, post, put, started, stop_all, until};
 
 /// A request.
@@ -120,6 +121,21 @@ async fn certificates_let_hosts_in_and_auth_limits_them() {
     );
     assert_eq!(row(&first, Who::Member(&first)).await, [true; 7]);
     stop_all([one, two]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn enabling_auth_replaces_an_expired_operator_certificate() {
+    let first = Site::new("h1");
+    let one = started(first.config(&[])).await;
+    healthy(&[&one], 1).await;
+    let grants = Grants::from([("h1".into(), BTreeSet::new())]);
+    let enable = async || one.operator.auth_enable(&grants, BTreeSet::new()).await.unwrap();
+    let [certificate, _] = enable().await;
+    let (expired, _) = Authority::new("old").issue("root", &["h1"], 2021);
+    std::fs::copy(expired, certificate).unwrap();
+    enable().await;
+    assert_eq!(row(&first, Who::Member(&first)).await, [true; 7]);
+    stop_all([one]).await;
 }
 
 /// Writes a false record which says that the etcd member of `one` belongs to the host `name`.

@@ -25,7 +25,8 @@ Run these commands on a voter. The cluster must use its built-in CA. etcd identi
 the name in its certificate. `quorate exports policy` decides what a host can export. Resource \
 kinds that run programs or change the system, such as `exec`, need an `allow` rule in the policy. \
 After `enable`, hosts publish their exports again. `enable` also creates a certificate for use \
-with etcdctl, and stores it next to the voter's own certificate.";
+with etcdctl, and stores it next to the voter's own certificate. Both certificates expire \
+at the same time. To renew the certificate for etcdctl, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]

@@ -155,11 +155,17 @@ impl Credentials {
         self.key().is_some() && self.material().is_some()
     }
 
-    /// Creates a certificate with which an administrator can use etcdctl as `root`, unless it
-    /// already exists. Returns the paths of the certificate and its key.
+    /// Creates a certificate with which an administrator can use etcdctl as `root`. Keeps an
+    /// existing one that expires together with this host's own certificate. Returns the paths of
+    /// the certificate and its key.
     pub(super) fn save_operator(&self) -> io::Result<[PathBuf; 2]> {
         let files = [self.folder.join(OPERATOR_CERT), self.folder.join(OPERATOR_KEY)];
-        if files.iter().all(|file| file.exists()) {
+        let stored = std::fs::read(&files[0]).ok().and_then(|pem| check::certificates(&pem).ok());
+        let stored = stored.and_then(|chain| check::validity(chain.first()?));
+        if stored.is_some()
+            && stored == self.material().and_then(|own| own.validity())
+            && files[1].exists()
+        {
             return Ok(files);
         }
         let made = self.key().zip(self.material()).and_then(|(key, material)| {
