@@ -124,7 +124,15 @@ pub(crate) fn chosen(pages: &[Page], options: &Options) -> anyhow::Result<Vec<Pa
         let chapter = options.chapter.is_empty() || options.chapter.contains(&page.chapter.name);
         chapter && named().all(|id| has(page, id))
     };
-    Ok(pages.iter().filter(wanted).cloned().collect())
+    let chosen: Vec<Page> = pages.iter().filter(wanted).cloned().collect();
+    let home = |id| Some((id, &pages.iter().find(|page| has(page, id))?.chapter.name));
+    match named().next().and_then(|id| home(id)) {
+        Some((id, chapter)) if chosen.is_empty() => Err(Exit::error(
+            Exit::ABSENT,
+            format!("block {id} is in chapter {chapter}, which the other options exclude"),
+        )),
+        _ => Ok(chosen),
+    }
 }
 
 fn unknown(what: &str, name: &str, known: &[&str]) -> anyhow::Error {
@@ -564,4 +572,33 @@ fn confirmed() -> anyhow::Result<bool> {
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     Ok(matches!(answer.trim(), "y" | "yes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::book::chapter::tests::chapter;
+
+    #[test]
+    fn block_of_another_chapter_is_an_error() {
+        let page = |name: &str| {
+            let text = format!("```console {{node=h1 id={name}-block}}\n$ one\n1\n```\n");
+            let chapter = Chapter { name: name.to_owned(), ..chapter(&text).unwrap() };
+            Page { path: format!("{name}.md"), chapter }
+        };
+        let choose = |chapter: &[&str], from_block: Option<&str>| {
+            let options = Options {
+                chapter: chapter.iter().map(|&name| name.to_owned()).collect(),
+                from_block: from_block.map(Into::into),
+                block: Some("b-block".into()),
+                ..Options::default()
+            };
+            let chosen = chosen(&[page("a"), page("b")], &options);
+            chosen.map(|pages| pages.len()).map_err(|error| error.to_string())
+        };
+        assert_eq!(choose(&["b"], None), Ok(1));
+        let expected = "block b-block is in chapter b, which the other options exclude";
+        assert_eq!(choose(&["a"], None), Err(expected.into()));
+        assert!(choose(&[], Some("a-block")).is_err());
+    }
 }
