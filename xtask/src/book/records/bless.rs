@@ -65,6 +65,11 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
+            // Lines match even if their spacing differs. Use the new spacing, so that the columns
+            // of a table stay aligned with the replaced lines.
+            Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
+                lines.push(quote::printed(&actual[line]));
+            }
             Op::Keep(at, _) | Op::Gap(at, ..) => lines.push(step.expected[at].clone()),
             Op::Replace(_, line) => lines.push(quote::printed(&actual[line])),
             Op::Insert(_) if console.how == Match::Subset => {}
@@ -73,6 +78,10 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
         }
     }
     lines
+}
+
+fn has_same_words(expected: &str, actual: &str) -> bool {
+    expected.split_whitespace().eq(quote::printed(actual).split_whitespace())
 }
 
 /// Applies edits to the text of a file. Edits must not overlap.
@@ -167,4 +176,18 @@ fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool 
             && fits(console, step, &got.lines)
     };
     console.steps.len() == record.steps.len() && console.steps.iter().zip(&record.steps).all(good)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::book::chapter::tests::chapter;
+
+    #[test]
+    fn changed_table_is_written_with_aligned_columns() {
+        let chapter = chapter("```console {node=h1 id=a}\n$ ls\na  1\nb  2\n```\n").unwrap();
+        let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
+        let actual = ["a     1", "long  2"].map(String::from);
+        assert_eq!(merged(console, &console.steps[0], &actual), actual);
+    }
 }
