@@ -11,6 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::cluster::find;
+use crate::cluster::plan::names;
 use crate::engine::{Engine, ExecRequest, Terminal};
 use crate::paths::Exit;
 
@@ -57,7 +58,8 @@ pub(crate) async fn shell(
     };
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         let text = format!(
-            "a shell needs a terminal. Without one: cargo xtask cluster exec {host} -- CMD"
+            "a shell needs a terminal. Without one: cargo xtask cluster{} exec {host} -- CMD",
+            names::flag(cluster)
         );
         return Err(Exit::error(Exit::USAGE, text));
     }

@@ -40,7 +40,8 @@ pub(crate) async fn startable(
         if !by_hand && hosts.contains(&host) && unplugged(&host) {
             let text = format!(
                 "{host} is unplugged, and its agent does not start without its address. Heal it \
-                 first: cargo xtask cluster heal {host}"
+                 first: cargo xtask cluster{} heal {host}",
+                names::flag(cluster)
             );
             return Err(Exit::error(Exit::CONFLICT, text));
         }

@@ -160,7 +160,7 @@ pub(crate) async fn add(
 fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     let Some(now) = view.desired() else {
         let text = "no agent reports the desired number of voters, so it cannot be raised. Leave \
-                    out --voter, or see cargo xtask cluster status.";
+                    out --voter, or check the status of the cluster.";
         return Err(Exit::error(Exit::CONFLICT, text));
     };
     let size = now.min(view.nodes.len()) + added;
@@ -204,7 +204,8 @@ async fn resize(
             let why = said.lines.last().map_or("no reason was given", String::as_str);
             let text = format!(
                 "the nodes were added, but the cluster does not have {size} voters yet: {why}. Try \
-                 again: cargo xtask cluster exec {host} -- quorate cluster size {size}"
+                 again: cargo xtask cluster{} exec {host} -- quorate cluster size {size}",
+                names::flag(cluster)
             );
             return Err(Exit::error(code, text));
         }
@@ -244,7 +245,7 @@ pub(crate) async fn remove(
             continue;
         }
         if leaves {
-            leave(engine, host, container).await?;
+            leave(engine, cluster, host, container).await?;
         }
         drop(lock);
         // End the cuts between this node and others before its address is released.
@@ -267,7 +268,12 @@ pub(crate) async fn remove(
 }
 
 /// Tells a node's agent to leave its cluster. The container ends when the agent has left.
-async fn leave(engine: &Engine, host: &str, container: &Container) -> anyhow::Result<()> {
+async fn leave(
+    engine: &Engine,
+    cluster: &str,
+    host: &str,
+    container: &Container,
+) -> anyhow::Result<()> {
     if container.state != State::Running {
         let text = format!(
             "{host} is not running, so it cannot leave. Start it, or add --force: the other nodes \
@@ -279,9 +285,10 @@ async fn leave(engine: &Engine, host: &str, container: &Container) -> anyhow::Re
         Ok(done) => Ok(done?),
         Err(_) => {
             let text = format!(
-                "{host} did not leave within {} s. See its log: cargo xtask cluster logs --node \
+                "{host} did not leave within {} s. See its log: cargo xtask cluster{} logs --node \
                  {host}. Add --force to remove it anyway.",
-                LEAVE.as_secs()
+                LEAVE.as_secs(),
+                names::flag(cluster)
             );
             Err(Exit::error(Exit::TIMED_OUT, text))
         }
