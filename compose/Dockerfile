@@ -1,4 +1,4 @@
-# The node image for people with a registry. `cargo xtask image build` makes the same one without any.
+# Builds the node image from a registry. `cargo xtask image build` builds the same image without a registry.
 # Build from the repository's root: docker build -f compose/Dockerfile -t localhost/quorate-node:latest .
 FROM docker.io/library/rust:1-bookworm AS build
 WORKDIR /work
@@ -17,7 +17,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends etcd-server etc
     && rm -rf /var/lib/apt/lists/* \
     && mkdir -p /etc/quorate /var/lib/quorate && echo "graph: site" >/etc/quorate/site.yaml
 COPY --from=shell /bin/busybox /bin/busybox
-# Names that something else has already stay its own.
+# Adds links for busybox's commands, but keeps existing programs of the same name.
 RUN busybox --install -s /bin
 COPY --from=build /work/target/release/quorate /usr/bin/quorate
 LABEL dev.quorate.schema=1

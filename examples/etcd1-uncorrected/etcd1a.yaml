@@ -1,7 +1,7 @@
 graph: etcd1a
 resources:
   file:
-  # Nothing here makes /tmp/mgmtA.
+  # No resource creates the directory /tmp/mgmtA.
   - name: "@@filea"
     path: /tmp/mgmtA/fA
     state: exists

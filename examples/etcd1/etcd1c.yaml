@@ -1,7 +1,7 @@
 graph: etcd1c
 resources:
   file:
-  # Without @@ it belongs to this host only. What is collected into it waits for it.
+  # This directory has no @@, so it is not exported. The agent creates it first.
   - name: dir_c
     path: /tmp/mgmtC/
     state: exists

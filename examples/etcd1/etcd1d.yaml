@@ -1,7 +1,7 @@
 graph: etcd1d
 resources:
   file:
-  # Without @@ it belongs to this host only. What is collected into it waits for it.
+  # This directory has no @@, so it is not exported. The agent creates it first.
   - name: dir_d
     path: /tmp/mgmtD/
     state: exists

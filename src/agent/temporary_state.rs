@@ -58,7 +58,9 @@ impl TemporaryState {
     /// Keeps the directory for the new agent when this agent restarts through exec.
     pub(super) fn hand_over(self) {
         if let Err(error) = fs::remove_file(self.0.join(MARK)) {
-            tracing::debug!("cannot remove the mark of a temporary state directory: {error}");
+            tracing::debug!(
+                "cannot remove the marker file of a temporary state directory: {error}"
+            );
         }
         std::mem::forget(self);
     }
@@ -122,11 +124,8 @@ fn remove(folder: &Path) {
     }
     if let Err(error) = removed {
         // Restore the marker file, so that the next agent retries the removal.
-        let marked = fs::write(folder.join(MARK), "").is_ok();
-        tracing::debug!(
-            "cannot remove {} (marked for the next agent: {marked}): {error}",
-            folder.display()
-        );
+        let next_agent_retries = fs::write(folder.join(MARK), "").is_ok();
+        tracing::debug!(next_agent_retries, "cannot remove {}: {error}", folder.display());
     }
 }
 

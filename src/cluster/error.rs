@@ -209,8 +209,8 @@ pub enum StartError {
     },
     /// Every seed has the name of another host, but resolves to this host.
     #[error(
-        "seed {seed} is this host: /etc/hosts maps {name} to 127.0.1.1 (a cloned machine?), but \
-         this host is {host}; correct /etc/hosts, or use the IP address of the seed"
+        "seed {seed} points to this host, {host}, because /etc/hosts maps {name} to 127.0.1.1; \
+         this often happens on a cloned machine; correct /etc/hosts, or use the seed's IP address"
     )]
     SeedIsHere {
         /// The seed as given.

@@ -112,8 +112,8 @@ async fn seed_name_missing_in_its_certificate_is_rejected() {
     let mut config = Site::new("h2").config(&[&url]);
     authority.give(&mut config, &LOCAL, 2050);
     let want = format!(
-        "the certificate of {url} is for h1.example, 127.0.0.1, not for localhost; use one of \
-         those names in --seeds"
+        "the certificate of {url} is for h1.example, 127.0.0.1, not for localhost; in --seeds, \
+         use a name from the certificate"
     );
     assert_eq!(refused(config).await, (3, want));
     stop_all([handle]).await;
@@ -198,8 +198,8 @@ async fn faulty_certificate_files_are_rejected_before_start() {
     ours.give(&mut config, &["h9", "10.9.9.9"], 2050);
     config.flags.client_urls = vec!["https://10.0.0.8:2379".into()];
     let want = format!(
-        "the certificate {shown} is for h9, 10.9.9.9, not for 10.0.0.8, which this host \
-         advertises; advertise one of those names, or use a certificate for 10.0.0.8"
+        "this host advertises 10.0.0.8, but its certificate {shown} is only for h9, 10.9.9.9; \
+         advertise a name from the certificate, or use a certificate for 10.0.0.8"
     );
     assert_eq!(refused(config).await, (3, want));
 }

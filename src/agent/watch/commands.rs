@@ -240,7 +240,7 @@ impl Watcher {
             }
         };
         if timeout(DRAIN_LIMIT, rest).await.is_err() {
-            tracing::debug!("a background process keeps the output of a watchcmd open");
+            tracing::debug!("a watchcmd has exited, but a child process still has its output pipe");
         }
         let end = match status {
             Ok(status) if status.success() => End::Clean,

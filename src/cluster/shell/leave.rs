@@ -95,8 +95,8 @@ fn tell(what: LeaveReport) {
         }
         LeaveReport::HandsOn => {
             tracing::info!(
-                "this host is the only voter; it leaves when another host has become a voter; to \
-                 stop waiting, send a second signal"
+                "this host is the only voter and waits for a replacement before it leaves; to stop \
+                 waiting, send a second signal"
             );
         }
         LeaveReport::Unfinished => {

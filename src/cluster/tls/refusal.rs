@@ -118,8 +118,8 @@ pub enum TlsError {
     },
     /// Our certificate lacks a name that this host advertises.
     #[error(
-        "the certificate {} is for {presented}, not for {name}, which this host advertises; \
-         advertise one of those names, or use a certificate for {name}",
+        "this host advertises {name}, but its certificate {} is only for {presented}; advertise a \
+         name from the certificate, or use a certificate for {name}",
         cert.display()
     )]
     NotForUs {
@@ -158,8 +158,8 @@ pub enum TlsError {
     },
     /// The seed's certificate names another host.
     #[error(
-        "the certificate of {url} is for {presented}, not for {host}; use one of those names in \
-         --seeds"
+        "the certificate of {url} is for {presented}, not for {host}; in --seeds, use a name from \
+         the certificate"
     )]
     SeedOtherHost {
         /// The seed.

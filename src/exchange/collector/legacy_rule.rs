@@ -60,7 +60,9 @@ pub(super) fn one_per_kind<'a>(
     for kind in overruled {
         if let Some(MergedRule { pattern: Some(pattern), .. }) = merged.get(kind) {
             let code = ReasonCode::Xc11;
-            messages.push(format!("{code} legacy rules for {kind}: last pattern {pattern} wins"));
+            messages.push(format!(
+                "{code} legacy rules for {kind}: only the last pattern is used: {pattern}"
+            ));
         }
     }
     merged

@@ -75,8 +75,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     ),
     list(
         "mtimes",
-        "absolute paths of files; the command runs if any of them has changed since the command \
-         last ran",
+        "absolute paths of files; the command runs if one of them has a newer modification time \
+         than at the command's last run",
     ),
     text("donecmd", "a command to run after `cmd` has succeeded; if it fails, the resource fails"),
     text("doneshell", "like `shell`, for `donecmd`"),

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// file changed during the copy.
 #[derive(Debug, Error)]
 #[error(
-    "the length of the source differs from its reported size; try again if the file was being \
-     changed, or copy it with an `exec` if the kernel generates it"
+    "the source has more or fewer bytes than its reported size; if a program was writing to it, \
+     try again; if the kernel generates it, copy it with an `exec`"
 )]
 pub(in crate::kind) struct Unsteady;
 

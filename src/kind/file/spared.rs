@@ -46,9 +46,8 @@ impl Spared {
             write_state(&self.note, &render(&found)).map_err(failed)?;
             if !found.is_empty() {
                 tracing::warn!(
-                    "file[{}/]: `purge` keeps {}, because other hosts may export these entries \
-                     and this agent does not know their exports yet; remove unneeded entries \
-                     yourself",
+                    "file[{}/]: `purge` keeps {} for now; these entries may belong to exports that \
+                     this agent has not read yet; remove unneeded entries yourself",
                     self.directory.display(),
                     shown(&found)
                 );

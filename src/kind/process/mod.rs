@@ -218,7 +218,7 @@ pub(super) async fn run(
 async fn drain(pumps: &mut JoinSet<()>) {
     let drained = timeout(DRAIN_LIMIT, async { while pumps.join_next().await.is_some() {} }).await;
     if drained.is_err() {
-        tracing::debug!("a background process keeps the output of its command open");
+        tracing::debug!("a command has exited, but a child process still has its output pipe");
         // Keep reading in the background. If the pipe were closed, a background process would be
         // killed by `SIGPIPE` at its next write.
         pumps.detach_all();

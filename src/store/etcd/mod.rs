@@ -241,7 +241,7 @@ impl EtcdStore {
             let until = deadline.min(Instant::now() + limit);
             let failure = match timeout_at(until, request(bound.client())).await {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
-                Ok(Ok(_)) => Failure::Switch("it belongs to another cluster".into()),
+                Ok(Ok(_)) => Failure::Switch("an unexpected cluster or member answered".into()),
                 Ok(Err(error)) => classify(&error),
                 Err(_) => Failure::Switch("no answer in time".into()),
             };

@@ -45,7 +45,7 @@ pub(super) async fn open(
         Err(_) => return Err(Failure::Switch("the watch was not confirmed in time".into())),
     };
     if !bound.owns(first.header()) {
-        return Err(Failure::Switch("it belongs to another cluster".into()));
+        return Err(Failure::Switch("an unexpected cluster or member answered".into()));
     }
     if first.canceled() {
         return Err(end_reason(&first));
@@ -82,7 +82,7 @@ async fn forward(
     loop {
         if let Some(response) = next.take() {
             if !bound.owns(response.header()) {
-                return Failure::Switch("it belongs to another cluster".into());
+                return Failure::Switch("an unexpected cluster or member answered".into());
             }
             if response.canceled() {
                 return end_reason(&response);

@@ -95,7 +95,10 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         let takers: Option<Vec<String>> =
             pairs.map(|(kind, channel)| takes_all(kind, channel)).collect();
         if let Some(taker) = takers.as_ref().and_then(|all| all.first()) {
-            let message = format!("XC11 {}: {taker} takes all of its exports", rule.label());
+            let message = format!(
+                "XC11 {}: {taker} already collects every export that this rule selects",
+                rule.label()
+            );
             let found = Diagnostic::warning(rule.span, message);
             sink.add(found.with_help(
                 "move this rule before the other rule, or narrow the other rule with `where`",
@@ -112,7 +115,8 @@ fn superseded(rules: &[CollectRule], sink: &mut Findings) {
         let CollectRule::Legacy { kind, pattern: Some(pattern), span } = rule else { continue };
         let (wins, at) = *last.entry(kind).or_insert((pattern, *span));
         if wins != pattern {
-            let message = format!("XC11 legacy rules for {kind}: last pattern {wins} wins");
+            let message =
+                format!("XC11 legacy rules for {kind}: only the last pattern is used: {wins}");
             let found = Diagnostic::warning(*span, message).with_related(at, "this rule");
             sink.add(found.with_help("mgmt's rules select by kind only; keep one per kind"));
         }

@@ -469,7 +469,8 @@ impl<'a> Reader<'a> {
                 } else if !select::chooses_hosts(&rule.filter) {
                     self.say(
                         rule.span,
-                        "powerful kinds need named hosts in `where`, for example `host: web1`",
+                        "this kind can take over a host; name the trusted hosts in `where`, \
+                         such as `host: web1`",
                     );
                 }
             }
@@ -479,7 +480,13 @@ impl<'a> Reader<'a> {
             });
             let into = has("into") && kind.name() == "file";
             if !kind.places().is_empty() && !placed && !into && !has("within") {
-                self.say(rule.span, format!("{} needs within, into or set.path", kind.name()));
+                self.say(
+                    rule.span,
+                    format!(
+                        "{} needs a directory; set `within`, `into` or `set.path`",
+                        kind.name()
+                    ),
+                );
             }
         }
     }

@@ -143,7 +143,7 @@ impl Row {
 impl Goal {
     fn text(self) -> String {
         let ratio = self.ratio.map_or_else(String::new, |it| format!(", {it} x"));
-        format!("{} <= {}{ratio}", self.name, number(self.most))
+        format!("<= {}{ratio}", number(self.most))
     }
 }
 
@@ -253,7 +253,7 @@ mod tests {
         }
         let lines = lines(&[row(1400.0, 1000.0)], &["cfengine", "puppet"]);
         assert!(lines[0].starts_with("scenario  n      unit  ours  cfengine  puppet  limit"));
-        assert!(lines[1].contains("0.25       1.40        G1 <= 1200, 2.1 x"), "{}", lines[1]);
+        assert!(lines[1].contains("0.25       1.40        <= 1200, 2.1 x"), "{}", lines[1]);
     }
 
     #[test]

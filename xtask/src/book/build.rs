@@ -236,7 +236,10 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
 
 #[cfg(not(feature = "book"))]
 fn protocol() -> anyhow::Result<()> {
-    anyhow::bail!("needs mdBook: cargo run --package xtask --features book -- book preprocess")
+    anyhow::bail!(
+        "this command needs mdBook; run: cargo run --package xtask --features book -- book \
+         preprocess"
+    )
 }
 
 #[cfg(feature = "book")]

@@ -161,7 +161,7 @@ pub(crate) fn current(library: &Library) -> Option<Stamp> {
 pub(crate) fn lacking(stamp: Option<&Stamp>, changed: bool) -> Option<String> {
     let again = "run cargo xtask book verify --no-cache";
     match stamp {
-        None => Some(format!("the last full verify ran on another commit; {again}")),
+        None => Some(format!("no full verify has run on this commit; {again}")),
         Some(stamp) if stamp.dirty => {
             Some(format!("the last full verify ran with uncommitted changes; {again}"))
         }
@@ -242,7 +242,7 @@ mod tests {
         let dirty = Stamp { dirty: true, ..clean.clone() };
         assert_eq!(lacking(Some(&clean), false), None);
         for (stamp, changed, wanted) in [
-            (None, false, "ran on another commit"),
+            (None, false, "has run on this commit"),
             (Some(&dirty), false, "ran with uncommitted changes"),
             (Some(&clean), true, "differ from the verified commit"),
         ] {

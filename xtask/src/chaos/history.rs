@@ -83,7 +83,10 @@ impl Verdict {
     pub(super) fn wrong(&self) -> Vec<String> {
         let lost = self.lost.iter().map(|write| format!("write {write} was lost"));
         let split = self.split.iter().map(|term| format!("term {term} had two leaders"));
-        let twice = self.twice.iter().map(|to| format!("the counter was set to {to} twice"));
+        let twice = self
+            .twice
+            .iter()
+            .map(|to| format!("an increment of the counter to {to} was repeated or lost"));
         let others =
             (self.clusters > 0).then(|| format!("{} clusters answered", self.clusters + 1));
         let unseen = self.unseen.iter().map(|what| format!("no {what} were recorded"));

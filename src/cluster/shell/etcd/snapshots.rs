@@ -66,7 +66,7 @@ fn spare_etcd(agent: &Context) {
     if !gone.is_empty() {
         let (folder, free) = (folder.display(), bytes(free));
         tracing::warn!(
-            "only {free} free for etcd: removed the snapshots {} from {folder}",
+            "etcd has only {free} of free disk space; removed the snapshots {} from {folder}",
             gone.join(", ")
         );
     }

@@ -335,7 +335,7 @@ fn tell(why: &str, follows: Follows) {
         Follows::AskAgain => tracing::warn!("{why}; asking to join again"),
         Follows::Volunteer => tracing::warn!("{why}; offering to run etcd again"),
         Follows::GiveUp => {
-            tracing::error!("{why}; giving up this member and offering to join as a new one");
+            tracing::error!("{why}; this host will offer to rejoin as a new member");
         }
     }
 }

@@ -116,6 +116,7 @@ fn legacy_rules_of_a_kind_act_at_place_of_the_first() {
     let wanted = [("file[a]", "/etc/a"), ("file[b]", "/y/b")];
     assert_eq!(places(&found), wanted.map(|(id, path)| (id.to_owned(), path.to_owned())));
     let (_, warned) = yaml::parse(&format!("graph: g\n{rules}"));
-    let shadowed = "XC11 rule never: the legacy rule for file takes all of its exports";
+    let shadowed = "XC11 rule never: the legacy rule for file already collects every export that \
+        this rule selects";
     assert!(warned.iter().any(|one| one.message == shadowed), "{warned:?}");
 }

@@ -11,7 +11,7 @@ fn exec() -> Export {
 
 #[test]
 fn rule_for_files_needs_a_directory() {
-    let wanted = ["XC10 rule r: file needs within, into or set.path"];
+    let wanted = ["XC10 rule r: file needs a directory; set `within`, `into` or `set.path`"];
     assert_eq!(mistakes("collect:\n- {rule: r, kind: file}\n"), wanted);
     let open = "collect:\n- {rule: r, kind: file, set: {path: \"/{{ name }}\"}}\n";
     assert_eq!(mistakes(open), wanted, "the root directory does not confine a path");
@@ -30,8 +30,10 @@ fn rule_for_powerful_kind_needs_consent() {
 
 #[test]
 fn rule_for_powerful_kind_needs_host_filter() {
-    let wanted =
-        ["XC10 rule r: powerful kinds need named hosts in `where`, for example `host: web1`"];
+    let wanted = [
+        "XC10 rule r: this kind can take over a host; name the trusted hosts in `where`, such as \
+         `host: web1`",
+    ];
     for open in [
         "rule: r",
         "rule: r, where: {host: \"*\"}",
@@ -204,10 +206,9 @@ fn gathered_resource_needs_same_consents() {
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);
     let anybody = rule("power").replace("where: {host: h9}, ", "");
-    assert!(
-        mistakes(&anybody)[0]
-            .ends_with("powerful kinds need named hosts in `where`, for example `host: web1`")
-    );
+    assert!(mistakes(&anybody)[0].ends_with(
+        "this kind can take over a host; name the trusted hosts in `where`, such as `host: web1`"
+    ));
 
     let mode =
         "gather: {kind: file, name: up, path: /srv/up, mode: \"{{ (exports|first).labels.m }}\"}";

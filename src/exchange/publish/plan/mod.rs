@@ -293,7 +293,10 @@ impl Writer<'_> {
         }
         let (value, body, bytes) = record::encode_apart(&export.kind, &record);
         if bytes.len() > BODY_BYTES_MAX {
-            return Err(format!("it has {} bytes, the limit is {BODY_BYTES_MAX}", bytes.len()));
+            return Err(format!(
+                "it has {} bytes, the limit is {BODY_BYTES_MAX} bytes",
+                bytes.len()
+            ));
         }
         if value.len() > RECORD_BYTES_MAX {
             let text = format!("its labels and `to` have {} bytes", value.len());

@@ -170,7 +170,7 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let also = format!("in {} changes", bench.rounds);
     bench.add(row("G14 reads", "reads", reads, also));
     bench.add(row("G14 judged", "exports", judged as f64, "for the last change".to_owned()));
-    ensure!(judged <= 1, "G3: {judged} exports were evaluated for a single change");
-    ensure!(reads < 1.0, "G3: agents made {reads:.0} reads although they watch all changes");
+    ensure!(judged <= 1, "{judged} exports were evaluated for a single change");
+    ensure!(reads < 1.0, "agents made {reads:.0} reads although they watch all changes");
     Ok(())
 }
