@@ -275,8 +275,8 @@ impl fmt::Display for Directory {
         let size = self.size();
         let size = match size {
             0..1024 => counted(size, "byte"),
-            1024..1_048_576 => format!("{} KiB", size.div_ceil(1 << 10)),
-            _ => format!("{} MiB", size.div_ceil(1 << 20)),
+            1024..1_048_576 => format!("{} KiB", (size + (1 << 9)) >> 10),
+            _ => format!("{} MiB", (size + (1 << 19)) >> 20),
         };
         write!(f, "{}, {size}", counted(self.files.len(), "file"))
     }

@@ -148,3 +148,27 @@ fn damaged_previous_deploy_does_not_prevent_the_next() {
     cluster.deploy(&[]).exits(0);
     cluster.all_have("motd", "two");
 }
+
+#[test]
+fn entry_for_no_host_causes_a_warning() {
+    let cluster = Cluster::before_second_deploy();
+    assert!(!cluster.ask(&["plan", "site"]).exits(0).err.contains("warning"));
+    cluster.also_runs(&[("h8", "true"), ("h9", "true")]);
+    let warning = "warning: site.yaml:8: `hosts` of exec[h8] and of 1 other resource selects no";
+    cluster.ask(&["plan", "site"]).exits(0).says(warning);
+    cluster.deploy(&[]).exits(0).says(warning);
+}
+
+#[test]
+fn failed_deploy_says_that_it_stays_active() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.also_runs(&[("h2", "false")]);
+    cluster.deploy(&[]).exits(6).says("deploy 2 stays active; to undo it");
+}
+
+#[test]
+fn rollback_of_the_last_deploy_causes_a_warning() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.ask(&["rollback"]).exits(0).says("warning: no deploy is left");
+    cluster.ask(&["status"]).says("all deploys were rolled back");
+}

@@ -15,8 +15,9 @@ use crate::deploy::preview::{self, Difference, Programs, ResourceChange, Scene};
 use crate::deploy::{Deploys, Directory};
 use crate::diag::{self, Diagnostic, Span};
 use crate::graph::Program;
-use crate::ident::{HostName, shown};
+use crate::ident::{HostName, counted, shown};
 use crate::kind::file::template;
+use crate::matching::ThisHost;
 use crate::spec::Value;
 use crate::store::Store;
 
@@ -98,6 +99,8 @@ pub(super) struct Checked {
     pub(super) mistakes: Vec<Mistake>,
     /// The mistakes as text for a terminal.
     pub(super) report: String,
+    /// Warnings about a new deploy, as lines for a terminal.
+    pub(super) warnings: String,
     pub(super) changes: BTreeMap<HostName, Vec<ResourceChange>>,
     inputs: BTreeMap<String, Vec<u8>>,
 }
@@ -174,6 +177,10 @@ fn compare(
     };
     let hosts = hosts.iter().filter(is_concerned).cloned().collect();
     let mut checked = Checked { hosts, ..Checked::default() };
+    if let Some((_, parts)) = change.new.and_then(|(id, _)| directories.get(&id)) {
+        checked.warnings =
+            parts.files.values().flat_map(|one| unused_entries(one, known)).collect();
+    }
     for (_, parts) in directories.values() {
         checked.inputs.extend(parts.inputs.clone());
     }
@@ -207,6 +214,26 @@ fn compare(
     checked
 }
 
+/// Warns about resources whose `hosts` selects no known host. This is not a mistake, because the
+/// host may join later, but often a name or a label is misspelt.
+fn unused_entries(part: &Part, known: &Known) -> Option<String> {
+    let hosts: Vec<ThisHost> = (known.hosts.keys())
+        .map(|host| ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) })
+        .collect();
+    let resources = part.program.as_ref()?.resources.iter();
+    let mut unused = resources.filter(|one| !hosts.iter().any(|host| one.exists_on(host)));
+    let first = unused.next()?;
+    let others = match unused.count() {
+        0 => String::new(),
+        count => format!(" and of {}", counted(count, "other resource")),
+    };
+    let (line, id) = (first.place(None).line, shown(&first.id.to_string()));
+    Some(format!(
+        "warning: {}:{line}: `hosts` of {id}{others} selects no host; see `quorate host list`\n",
+        shown(&part.name)
+    ))
+}
+
 /// Returns a mistake for each template that cannot be rendered for this host.
 fn template_mistakes(
     part: &Part,
@@ -215,10 +242,7 @@ fn template_mistakes(
     inputs: &BTreeMap<String, Vec<u8>>,
 ) -> Vec<Diagnostic> {
     let Some(program) = &part.program else { return Vec::new() };
-    let me = crate::matching::ThisHost {
-        labels: labels.clone(),
-        ..crate::matching::ThisHost::new(host.clone())
-    };
+    let me = ThisHost { labels: labels.clone(), ..ThisHost::new(host.clone()) };
     let here = program.resources.iter().filter(|one| one.exists_on(&me));
     let mistake = |one: &crate::graph::ResourceSpec| {
         let Some(Value::Str(path)) = one.fields.get("template") else { return None };

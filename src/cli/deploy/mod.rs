@@ -377,6 +377,7 @@ async fn plan(path: &Path, on: &[String], json: bool, connected: &Connected) -> 
     let change = Change { after: &after, new: Some((id, &directory)), lists_changes: true };
     let checked = check(&*connected.store, &known, change).await?;
     accept(&checked, &directory, json)?;
+    tell(&checked.warnings);
     Ok((show::plan(&known, &checked, path, on.as_deref(), json), 0))
 }
 

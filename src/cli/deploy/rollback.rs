@@ -8,6 +8,7 @@ use super::site::{Known, read_deploys};
 use super::wait::wait;
 use super::writer::Writer;
 use super::{Answer, Output, exit_code, failed, now_seconds, show};
+use crate::agent::tell;
 use crate::cli::site::CommandError;
 use crate::deploy::progress::HostState;
 use crate::deploy::{DeployRecord, Deploys, RolledBack};
@@ -42,6 +43,9 @@ pub(super) async fn roll_back(
     let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
     output.progress(format_args!("deploy {}  rolled back\n", ids.join(", ")));
     output.progress(show::dropped(&checked));
+    if after.newest().is_none() {
+        tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
+    }
     let (newest, hosts) = (after.newest().map(|(id, _)| id), checked.hosts.into_iter().collect());
     Ok((newest, wait(&connected.store, (&known, after), &hosts, output.limit()).await))
 }

@@ -66,8 +66,12 @@ pub(super) fn status(known: &Known, json: bool) -> String {
         return document(&json!({"v": 1, "newest": newest, "hosts": states_json(&states)}));
     }
     let Some((id, record)) = newest else {
-        let next = "nothing was deployed yet; `quorate deploy DIRECTORY` deploys a directory\n";
-        return next.to_owned() + &self::states(&states, None);
+        let why = match known.deploys.iter().next() {
+            Some(_) => "all deploys were rolled back",
+            None => "nothing was deployed yet",
+        };
+        let next = "`quorate deploy DIRECTORY` deploys a directory";
+        return format!("{why}; {next}\n{}", self::states(&states, None));
     };
     let ago = time::ago(record.at, now_seconds());
     let message = record.message.as_ref().map(|text| format!(": {}", shown(text)));

@@ -43,6 +43,7 @@ pub(super) async fn run(
         return Ok(new.apply(known).await?.answer(output));
     }
     let checked = new.check(&known).await?;
+    tell(&checked.warnings);
     if new.git.is_some() {
         warn_about_lost_work(path, &known);
     }
@@ -111,7 +112,14 @@ impl Applied {
     }
 
     fn answer(&self, output: &Output) -> (String, u8) {
-        let text = if output.json { show::document(&self.json()) } else { self.text() };
+        if output.json {
+            return (show::document(&self.json()), self.exit_code());
+        }
+        let mut text = self.text();
+        if self.states.values().any(|state| matches!(state, HostState::Failed { .. })) {
+            let next = "to undo it, run `quorate deploy rollback`";
+            text += &format!("deploy {} stays active; {next}\n", self.id);
+        }
         (text, self.exit_code())
     }
 }

@@ -246,13 +246,12 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
         sink.add(Diagnostic::error(key.span, message).with_help("remove it"));
         return false;
     }
-    if name == "command" && kind_name == "exec" {
-        let message = format!("unknown key `{name}` in `{kind_name}`");
-        sink.add(Diagnostic::error(key.span, message).with_help("did you mean `cmd`?"));
-        return false;
-    }
     let message = format!("unknown key `{name}` in `{kind_name}`");
     let found = Diagnostic::error(key.span, message);
+    if let Some(help) = help_for_puppet_key(kind, name) {
+        sink.add(found.with_help(help));
+        return false;
+    }
     let is_meta = meta::KEYS.contains(&name) || unsupported::meta(name);
     if is_meta || ACCIDENTAL_META.contains(&name) {
         sink.add(
@@ -265,4 +264,21 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     let meant_name = nearest(name, known.iter().copied()) == Some("name");
     sink.add_with_hint(found, || suggest(name, known.iter().copied(), "known keys"));
     meant_name
+}
+
+/// Says what to write instead of a key that Puppet has and quorate lacks.
+fn help_for_puppet_key(kind: &Kind, key: &str) -> Option<String> {
+    let ours = match key {
+        "require" | "before" | "notify" | "subscribe" => {
+            let edge = "edges: [{from: {kind: file, name: A}, to: {kind: exec, name: B}}]";
+            let refresh = "add `notify: true` to refresh B when A changes";
+            return Some(format!("to run A before B, write `{edge}` at the top level; {refresh}"));
+        }
+        "command" => "cmd",
+        "ensure" => "state",
+        "onlyif" => "ifcmd",
+        "unless" => "nifcmd",
+        _ => return None,
+    };
+    kind.fields().iter().any(|field| field.name == ours).then(|| format!("did you mean `{ours}`?"))
 }
