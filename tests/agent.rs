@@ -88,7 +88,7 @@ fn edit_replaces_graph_unless_file_is_invalid() {
 /// its graph but runs nothing.
 const SLOW_ETCD: &str = "#!/bin/sh
 touch DIR/asked
-while [ ! -e DIR/go ]; do sleep 0.02; done
+while [ -d DIR ] && [ ! -e DIR/go ]; do sleep 0.02; done
 echo 'etcd Version: 3.4.23'
 ";
 

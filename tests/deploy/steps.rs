@@ -51,7 +51,7 @@ fn mistake_for_the_last_host_prevents_the_first_step() {
 
 /// Starts a deploy in steps. Its first step lasts until the file `go` exists on h1.
 fn start_slow_deploy(cluster: &Cluster, steps: &str) -> std::process::Child {
-    cluster.also_runs(&[("h1", "until test -e OUT/h1/go; do sleep 0.05; done")]);
+    cluster.also_runs(&[("h1", "while test -d OUT -a ! -e OUT/h1/go; do sleep 0.05; done")]);
     let mut command = cluster.command(&["--steps", steps, "site"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     cluster.gets("h1", "motd", "two");

@@ -328,7 +328,7 @@ fn watch(
             let cores = std::thread::available_parallelism().map_or(1, usize::from);
             command.env(THREADS, cores.max(MIN_WAITING).to_string());
         }
-        let status = follow(command.envs(kind.more), tally, output)?;
+        let status = follow(command.envs(kind.more), runner.max_silence(), tally, output)?;
         if ended.success() {
             ended = status;
         }
@@ -356,17 +356,18 @@ fn with_low_priority(command: Command) -> Command {
 /// Runs one program, and forwards and counts its output. A program that hangs is killed.
 fn follow(
     command: &mut Command,
+    max_silence: Duration,
     tally: &mut Tally,
     output: &mut Output,
 ) -> anyhow::Result<ExitStatus> {
     let mut progress = Progress::default();
-    let ended = watchdog::run(command, MAX_SILENCE, |line| {
+    let ended = watchdog::run(command, max_silence, |line| {
         output.line(line);
         tally.line(line);
         progress.line(line);
     })?;
     if ended.has_hung {
-        let minutes = MAX_SILENCE.as_secs() / 60;
+        let minutes = max_silence.as_secs() / 60;
         output.line(&format!("the tests printed nothing for {minutes} minutes"));
         // The killed program cannot print its last lines, so print and count them here.
         for line in progress.missing_lines() {
@@ -442,10 +443,6 @@ const THREADS: &str = "RUST_TEST_THREADS";
 /// The minimum number of tests to run in parallel, for kinds of tests that spend most of their time
 /// waiting.
 const MIN_WAITING: usize = 4;
-
-/// A test program that prints nothing for this long is killed. The slowest test takes about two
-/// minutes on a busy machine.
-const MAX_SILENCE: Duration = Duration::from_mins(8);
 
 /// With more failures than this, there is no second attempt.
 const MAX_REPEATED: usize = 3;

@@ -1,5 +1,7 @@
 //! The kinds of tests, and how to run each of them.
 
+use std::time::Duration;
+
 use super::programs::Program;
 use crate::image::SUITES;
 
@@ -129,6 +131,16 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
 }
 
 impl Runner {
+    /// How long a program may print nothing on its standard output before it counts as hung.
+    pub(super) fn max_silence(&self) -> Duration {
+        match self {
+            // The slowest test takes about two minutes on a busy machine.
+            Runner::Programs { .. } => Duration::from_mins(8),
+            // The toolkit prints its progress on standard error, so this limits its whole run.
+            Runner::Xtask(_) => Duration::from_mins(45),
+        }
+    }
+
     /// Returns a runner for only the named tests, one after another. Returns `None` if single tests
     /// cannot be selected.
     pub(super) fn repeat(&self, names: &[String]) -> Option<Runner> {

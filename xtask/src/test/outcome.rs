@@ -75,7 +75,8 @@ impl Progress {
     /// Reads the next line of the program's output.
     pub(super) fn line(&mut self, line: &str) {
         if let Some((count, _)) = line.strip_prefix("running ").and_then(|it| it.split_once(' ')) {
-            self.announced = count.parse().ok();
+            // Keep the first number, because a test can start another test program.
+            self.announced = self.announced.or(count.parse().ok());
         } else if line.starts_with("test result: ") {
             *self = Progress::default();
         } else if let Some((name, passed)) = test_of_line(line) {
@@ -171,7 +172,8 @@ mod tests {
     #[test]
     fn tests_without_a_result_count_as_failed() {
         let output = "running 4 tests\ntest a has been running for over 60 seconds\n\
-            test b has been running for over 60 seconds\ntest a ... ok\ntest c ... ignored";
+            test b has been running for over 60 seconds\nrunning 1 test\ntest a ... ok\n\
+            test c ... ignored";
         let expected = ["test b ... FAILED", "test result: FAILED. 1 passed; 2 failed"];
         assert_eq!(missing_lines(output), expected);
         let expected = ["test a ... FAILED", "test result: FAILED. 0 passed; 1 failed"];

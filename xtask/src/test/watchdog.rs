@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
@@ -19,7 +19,7 @@ use nix::unistd::Pid;
 /// The environment variable that marks a program and all processes that it starts.
 const MARK: &str = "XTASK_TEST_PROGRAM";
 /// How long to wait for further output after the program has exited.
-const LAST_OUTPUT: Duration = Duration::from_secs(5);
+const LAST_OUTPUT: Duration = Duration::from_secs(30);
 
 /// How a program has ended.
 pub(super) struct Ended {
@@ -49,7 +49,8 @@ pub(super) fn run(
         command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
     let stdout = child.stdout.take().context("the child's output is not a pipe")?;
     let outputs = [stdout.as_raw_fd(), std::io::stderr().as_raw_fd()];
-    let outputs: Vec<PathBuf> = outputs.iter().flat_map(|fd| target("self", *fd)).collect();
+    let outputs = outputs.iter().flat_map(|fd| target("self", *fd));
+    let outputs: Vec<PathBuf> = outputs.filter(|output| output != "/dev/null").collect();
     // The capacity is 0, so a program that prints faster than `on_line` reads has to wait.
     let (lines, events) = mpsc::sync_channel(0);
     let exit = lines.clone();
@@ -60,7 +61,8 @@ pub(super) fn run(
     });
     std::thread::spawn(move || exit.send(Event::Exit(child.wait())));
     let (mut status, mut has_hung, mut killed) = (None, false, Vec::new());
-    loop {
+    let mut deadline: Option<Instant> = None;
+    while deadline.is_none_or(|end| Instant::now() < end) {
         match events.recv_timeout(if status.is_none() { max_silence } else { LAST_OUTPUT }) {
             Ok(Event::Line(line)) => on_line(&line),
             Ok(Event::Exit(exit)) => {
@@ -71,6 +73,7 @@ pub(super) fn run(
                     [1, 2].iter().flat_map(|fd| target(pid, *fd)).any(|it| outputs.contains(&it))
                 };
                 killed.extend(kill_marked(&mark, holds_output));
+                deadline = Some(Instant::now() + LAST_OUTPUT);
             }
             Err(RecvTimeoutError::Timeout) if status.is_none() => {
                 has_hung = true;
