@@ -33,6 +33,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
+/// The maximum total size of the large exports whose fields a listing includes. A client reads at
+/// most 64 MiB of an answer.
+const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
@@ -131,10 +134,16 @@ impl SiteRequests {
 
     /// Adds the fields of large exports, which the store keeps outside their records.
     async fn fetch_bodies(&self, rows: &mut [Row]) -> Result<(), Refusal> {
+        let mut budget = LISTED_BYTES_MAX;
         for row in rows {
-            if let Some(body) = row.missing_body.take() {
-                row.add_fields(body_fetcher::fetch(&*self.store, &name(&row.from)?, &body).await);
-            }
+            let Some(body) = row.missing_body.take() else { continue };
+            let Some(rest) = budget.checked_sub(body.size) else {
+                let why = "the listing is too large to include the fields of this export";
+                row.why.get_or_insert_with(|| why.to_owned());
+                continue;
+            };
+            budget = rest;
+            row.add_fields(body_fetcher::fetch(&*self.store, &name(&row.from)?, &body).await);
         }
         Ok(())
     }

@@ -73,7 +73,9 @@ impl Row {
     /// Adds the fields that were fetched from [`Row::missing_body`], or the reason for a failure.
     pub fn add_fields(&mut self, content: Content) {
         self.fields = content.open().map(json_fields);
-        self.fields.iter_mut().for_each(|fields| drop(fields.remove(SEALED)));
+        if let Some(fields) = &mut self.fields {
+            fields.retain(|name, _| name != SEALED && !self.sealed.contains(name));
+        }
         if let (Content::Broken(why), "live") = (content, self.state.as_str()) {
             (self.state, self.why) = ("unreadable".to_owned(), Some(why));
         }
