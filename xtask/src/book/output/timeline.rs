@@ -85,11 +85,23 @@ fn read<'a>(lines: &'a [String], lanes: &[&str]) -> Vec<Drawn<'a>> {
     lines.iter().filter_map(drawn).collect()
 }
 
+/// Removes a prefix that all events share. Events are named after block IDs, which often start with
+/// the name of their chapter, as in `backup-save`.
+fn shorten_event_names(drawn: &mut [Drawn<'_>]) {
+    let mut events: Vec<_> = drawn.iter_mut().filter(|one| one.lane.is_none()).collect();
+    let [first, _, ..] = &events[..] else { return };
+    let Some(prefix) = first.name.find('-').map(|dash| &first.name[..=dash]) else { return };
+    if events.iter().all(|one| one.name.starts_with(prefix)) {
+        events.iter_mut().for_each(|one| one.name = &one.name[prefix.len()..]);
+    }
+}
+
 /// Renders recorded lines as SVG. The output is deterministic, and the page's style sheet sets its
 /// colours.
 pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     let lanes: Vec<&str> = lines.iter().filter_map(|line| line.strip_prefix("lane ")).collect();
-    let drawn = read(lines, &lanes);
+    let mut drawn = read(lines, &lanes);
+    shorten_event_names(&mut drawn);
     let last = drawn.iter().map(|one| one.at).fold(1.0, f64::max);
     let x = |at: f64| NAMES + (WIDTH - NAMES - 20.0) * at / last;
     let y = |lane: usize| LANE * (lane as f64 + 1.0);
@@ -118,13 +130,18 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
                  <title>{name} {state} after {seconds:.1} s</title></circle>",
                 y(lane)
             ),
-            None => write!(
-                svg,
-                "<line class=\"event\" x1=\"{x:.1}\" x2=\"{x:.1}\" \
-                 y1=\"8\" y2=\"{bottom:.1}\"/>\
-                 <text class=\"event\" x=\"{:.1}\" y=\"10\">{name}</text>",
-                x + 4.0
-            ),
+            None => {
+                // Write the label towards the middle, so that it stays inside the picture.
+                let (anchor, gap) = if x > WIDTH / 2.0 { ("end", -4.0) } else { ("start", 4.0) };
+                write!(
+                    svg,
+                    "<line class=\"event\" x1=\"{x:.1}\" x2=\"{x:.1}\" \
+                     y1=\"8\" y2=\"{bottom:.1}\"/>\
+                     <text class=\"event\" x=\"{:.1}\" y=\"10\" \
+                     text-anchor=\"{anchor}\">{name}</text>",
+                    x + gap
+                )
+            }
         };
     }
     let _ok = write!(
@@ -180,6 +197,12 @@ mod tests {
         ] {
             assert!(svg.contains(part), "{part} is not in {svg}");
         }
+    }
+
+    #[test]
+    fn event_labels_are_short_and_stay_inside() {
+        let svg = svg(&["event 0 one-up", "event 900 one-start"].map(String::from), "");
+        assert!(svg.contains("\"start\">up<") && svg.contains("\"end\">start<"), "{svg}");
     }
 
     #[test]
