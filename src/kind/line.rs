@@ -60,6 +60,7 @@ pub(super) static KIND: Kind = Kind {
     // Collecting this kind is dangerous, because it can edit any file, for instance `/etc/passwd`.
     power: Power::Powerful,
     inverse,
+    subject,
     keeps,
     aspects,
     rival,
@@ -71,6 +72,11 @@ fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.insert("state", Value::Str("absent".to_owned()));
     Some(inverse)
+}
+
+/// A `line` manages one line of its file, so several of them can share the file.
+fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
+    Some(str_field(fields, "content")?.trim().to_owned())
 }
 
 fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {

@@ -197,9 +197,9 @@ impl Kind {
         (self.inverse)(fields)
     }
 
-    /// The object that a resource manages, such as a store key. `None` if the resource manages only
-    /// the path in [`Resource::hints`]. When an export is withdrawn, the collecting host does not
-    /// remove an object that another resource of this kind still manages.
+    /// The object that a resource manages, such as a store key or one line of a file. `None` if
+    /// the resource manages the whole path in [`Resource::hints`]. When an export is withdrawn, the
+    /// collecting host does not remove an object that another resource still manages.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }

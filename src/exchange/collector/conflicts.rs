@@ -11,6 +11,7 @@ use super::{Candidate, Context, Occupied};
 use crate::exchange::{HeldExport, ReasonCode};
 use crate::graph::Collected;
 use crate::ident::HostName;
+use crate::kind;
 use crate::spec::Fields;
 use crate::spec::rule::{Conflict, label};
 
@@ -155,9 +156,20 @@ fn differing(group: &[Candidate]) -> String {
     all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
 }
 
-/// Ensures that only one resource manages each path. A local resource always keeps its path. If
-/// several collected resources have the same path, only the resource that already managed it is
-/// applied.
+/// Divides the resources of one path into groups that conflict. Resources that manage different
+/// parts of the file, such as lines, do not conflict unless another resource manages all of it.
+fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
+    let part = |one: &Collected| kind::find(one.id.kind())?.subject(&one.id, &one.fields);
+    let Some(parts) = all.iter().map(part).collect::<Option<Vec<String>>>() else {
+        return vec![all];
+    };
+    let mut groups: BTreeMap<String, Vec<Collected>> = BTreeMap::new();
+    parts.into_iter().zip(all).for_each(|(part, one)| groups.entry(part).or_default().push(one));
+    groups.into_values().collect()
+}
+
+/// Ensures that only one resource manages each path or line. A local resource always keeps its
+/// path. If several collected resources conflict, only the resource that was applied before stays.
 fn one_per_target(
     winners: Vec<ChosenCandidate>,
     occupied: &Occupied,
@@ -173,7 +185,11 @@ fn one_per_target(
             None => stay.push(collected),
         }
     }
-    for (path, mut group) in shared {
+    let groups = shared.into_iter().flat_map(|(path, all)| {
+        let groups = rivals(all);
+        std::iter::repeat_n(path, groups.len()).zip(groups)
+    });
+    for (path, mut group) in groups {
         let owner = occupied.targets.get(&path);
         if owner.is_none() && group.len() == 1 {
             stay.append(&mut group);

@@ -22,6 +22,8 @@ pub(super) struct Occupied {
 pub(super) enum Subject {
     /// A path. Resources of different kinds can conflict over it.
     Path(PathBuf),
+    /// A part of a file, such as one line. Other resources can manage other parts of this file.
+    Part(PathBuf, String),
     /// An object other than a path, such as a store key: the resource kind and the object's name.
     Thing(&'static str, String),
 }
@@ -35,8 +37,25 @@ impl Subject {
             Some(built) => built.hints().path,
             None => kind.build(id, fields).ok().and_then(|built| built.hints().path),
         };
-        let thing = kind.subject(id, fields).map(|text| Subject::Thing(kind.name(), text));
-        path.map(Subject::Path).into_iter().chain(thing).collect()
+        match (path, kind.subject(id, fields)) {
+            (Some(path), Some(part)) => vec![Subject::Part(path, part)],
+            (Some(path), None) => vec![Subject::Path(path)],
+            (None, Some(name)) => vec![Subject::Thing(kind.name(), name)],
+            (None, None) => Vec::new(),
+        }
+    }
+
+    /// Whether `others` has this object, a part of it, or the whole file that it is a part of.
+    pub(super) fn overlaps(&self, others: &BTreeSet<Subject>) -> bool {
+        others.contains(self)
+            || match self {
+                Subject::Path(path) => {
+                    let next = others.range(Subject::Part(path.clone(), String::new())..).next();
+                    matches!(next, Some(Subject::Part(file, _)) if file == path)
+                }
+                Subject::Part(file, _) => others.contains(&Subject::Path(file.clone())),
+                Subject::Thing(..) => false,
+            }
     }
 }
 
@@ -53,7 +72,8 @@ impl Occupied {
             occupied.fields.insert(resource.id.clone(), resource.fields.clone());
             for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
                 match subject {
-                    Subject::Path(path) => {
+                    // Other hosts may not edit a file in which this host manages even one line.
+                    Subject::Path(path) | Subject::Part(path, _) => {
                         occupied.targets.entry(path).or_insert_with(|| resource.id.clone());
                     }
                     thing => drop(occupied.things.insert(thing)),
@@ -66,7 +86,7 @@ impl Occupied {
     /// Whether the graph file declares the resource `id`, or manages any object in `subjects`.
     pub(super) fn has(&self, id: &ResourceId, subjects: &[Subject]) -> bool {
         let is_about = |subject: &Subject| match subject {
-            Subject::Path(path) => self.targets.contains_key(path),
+            Subject::Path(path) | Subject::Part(path, _) => self.targets.contains_key(path),
             Subject::Thing(..) => self.things.contains(subject),
         };
         self.fields.contains_key(id) || subjects.iter().any(is_about)

@@ -54,7 +54,7 @@ pub(super) fn remove(
     for one in left {
         let its = subjects(&one);
         let is_managed = context.occupied().has(&one.id, &its);
-        match is_managed || its.iter().any(|subject| taken.contains(subject)) {
+        match is_managed || its.iter().any(|subject| subject.overlaps(&taken)) {
             true => pending.retain(|other| other.id != one.id),
             false => resources.push(one),
         }

@@ -146,7 +146,8 @@ impl Names<'_> {
             let message = format!("{id} is only exported, and not applied on this host");
             let found =
                 Diagnostic::error(span, message).with_related(declared.span, "exported here");
-            sink.add(found.with_help(format!("collect `{}`, or remove the edge", id.kind())));
+            let help = "to apply it here too, write `export: true` without `@@` or `hidden`";
+            sink.add(found.with_help(format!("{help}; or collect it, or remove the edge")));
             return;
         }
         let found = Diagnostic::error(span, format!("{id} is not declared"));

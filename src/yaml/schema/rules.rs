@@ -119,7 +119,8 @@ fn rule_key(key: &str) -> Value {
         "rule" => reference("text", "the name of the rule in messages and references"),
         "hosts" => reference("hosts", "use the rule only on these hosts"),
         "self" => json!({"enum": ["include", "exclude", "only", null],
-            "description": "whether to select this host's own exports"}),
+            "description": "whether to select this host's own exports: `include`, `exclude` or \
+                `only`"}),
         "where" => reference("where", "conditions that exports must meet"),
         "final" => {
             reference("bool", "later rules skip the exports that this rule selects; default: true")
@@ -139,7 +140,8 @@ fn rule_key(key: &str) -> Value {
         "allow" => {
             let words = crate::spec::rule::Consent::ALL.map(|one| one.as_str());
             json!({"type": ["array", "null"], "items": {"enum": words},
-                "description": "risky effects that the rule allows"})
+                "description": "risky effects that the rule allows: `power` (kinds such as `exec` \
+                    and `line`), `remove`, `setid`, `local-source` or `unauthenticated`"})
         }
         "conflict" => {
             json!({"description": "which export to use when hosts export different values",
@@ -154,7 +156,8 @@ fn rule_key(key: &str) -> Value {
                     "description": "the largest sudden drop in the export count, such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
                     "description": "how long to ignore a drop above `max_drop`; default: `10m`"}),
-                _ => reference("int", "the lowest or highest number of exports"),
+                "min" => reference("int", "the lowest number of exports"),
+                _ => reference("int", "the highest number of exports"),
             };
             json!({"anyOf": [{"type": "null"},
                 object(&["hold", "max", "max_drop", "min"], one, &[])],

@@ -273,6 +273,35 @@ fn lines() -> Try {
     site
 }
 
+/// The setup of [`lines`], with a second exported line in the same file.
+fn two_lines(content: &str) -> Try {
+    let mut site = lines();
+    let fields = [("file", "/etc/motd"), ("content", content)];
+    site.exports.push(export("web1", "line[b]", &[], &fields));
+    site
+}
+
+#[test]
+fn different_lines_of_one_file_do_not_conflict() {
+    let found = two_lines("y").run();
+    assert_eq!(found.messages, Vec::<String>::new());
+    assert_eq!(ids(&found), ["line[x-a]", "line[x-b]"]);
+    let found = two_lines("x").run();
+    assert!(found.messages[0].starts_with("XC03 "), "{:?}", found.messages);
+    assert_eq!(ids(&found), ["line[x-a]"]);
+}
+
+#[test]
+fn withdrawn_line_is_removed_beside_other_lines() {
+    for (content, removed) in [("y", vec!["x-a"]), ("x", vec![])] {
+        let mut site = two_lines(content);
+        site.exports.remove(0);
+        let found = site.run().resources;
+        let gone = found.iter().filter(|one| one.gone).map(|one| one.id.name());
+        assert_eq!(gone.collect::<Vec<_>>(), removed);
+    }
+}
+
 fn sealed_to_another() -> Content {
     let (fields, lock) = (["content".to_owned()].into(), ("lb9".to_owned(), "x".to_owned()));
     let seal = Seal { fields, keys: [lock].into() };
