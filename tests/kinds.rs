@@ -173,3 +173,15 @@ fn watchfiles_runs_exec_and_archive_follows_its_inputs() {
     std::fs::write(site.path("several/deep/f"), "fresh").unwrap();
     wait_for(5, "the archive follows", || archive("fresh"));
 }
+
+#[test]
+fn each_of_many_lines_in_one_file_is_written_once() {
+    let site = Site::new();
+    let line = |n| format!("  - {{name: l{n}, file: DIR/out, content: line{n}}}\n");
+    let lines: String = (0..100).map(line).collect();
+    site.write("site.yaml", &format!("graph: g\nresources:\n  line:\n{lines}"));
+    let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
+    assert_eq!(agent.exit_code(support::LONG), 0, "{}", agent.log());
+    assert_eq!(site.read("out").unwrap().lines().count(), 100);
+    assert_eq!(agent.log().matches("line added").count(), 100, "{}", agent.log());
+}

@@ -4,11 +4,12 @@
 //! symbolic link. It reads the file again just before replacing it, so that changes by other
 //! programs in the meantime are not lost.
 
+use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use async_trait::async_trait;
 
@@ -186,6 +187,17 @@ fn read(at: ConfinedPath<'_>) -> Result<Option<Held>, String> {
     Ok(Some(Held { bytes, names: found.nlink(), stamp: Held::stamp(&found) }))
 }
 
+/// Returns the lock that lets only one `line` resource at a time edit this file. Without it,
+/// resources that run in parallel would overwrite each other's lines.
+fn lock_of(path: &Path) -> Arc<Mutex<()>> {
+    static LOCKS: Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+    let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    locks.retain(|_, lock| lock.strong_count() > 0);
+    let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
+    locks.insert(path.to_owned(), Arc::downgrade(&lock));
+    lock
+}
+
 fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcome, String> {
     let words = if wanted.present { "line added" } else { "line removed" };
     for _ in 0..TRIES {
@@ -229,6 +241,8 @@ impl Resource for Line {
         let within = cx.within.clone();
         blocking(move || {
             let at = ConfinedPath { path: &path, within: within.as_deref() };
+            let lock = lock_of(&path);
+            let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
             converge(at, &wanted, apply)
         })
         .await
@@ -239,7 +253,6 @@ impl Resource for Line {
 mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
-    use std::path::Path;
 
     use super::*;
     use crate::kind::test_run::{build, build_values, changed, context, would_change};
