@@ -131,7 +131,8 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
     let grants = Grants::from([("h1".into(), BTreeSet::new())]);
     let enable = async || one.operator.auth_enable(&grants, BTreeSet::new()).await.unwrap();
     let [certificate, _] = enable().await;
-    let (expired, _) = Authority::new("old").issue("root", &["h1"], 2021);
+    let authority = Authority::new("old");
+    let (expired, _) = authority.issue("root", &["h1"], 2021);
     std::fs::copy(expired, certificate).unwrap();
     enable().await;
     assert_eq!(row(&first, Who::Member(&first)).await, [true; 7]);

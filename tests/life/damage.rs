@@ -75,7 +75,7 @@ fn member_rejoins_after_data_loss_while_running() {
     hosts[2].signal_etcd(Signal::SIGKILL);
     agents[2].until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
     let said = agents[2].log();
-    assert!(said.contains("the etcd data of this member are gone; giving up"), "{said}");
+    assert!(said.contains("the etcd data of this member are gone; this host will offer"), "{said}");
     healthy(&agents.each_ref(), 3);
 }
 
