@@ -172,3 +172,15 @@ fn rollback_of_the_last_deploy_causes_a_warning() {
     cluster.ask(&["rollback"]).exits(0).says("warning: no deploy is left");
     cluster.ask(&["status"]).says("all deploys were rolled back");
 }
+
+#[test]
+fn plan_names_the_changed_files_of_a_directory() {
+    let cluster = Cluster::before_second_deploy();
+    let copy = "{name: OUT/h1/www/, source: www/, recurse: true, hosts: [h1]}";
+    cluster.write("site.yaml", &format!("graph: site\nresources:\n  file: [{copy}]\n"));
+    ["www/a", "www/b/c", "www/same"].iter().for_each(|name| cluster.write(name, "one"));
+    cluster.deploy(&[]).exits(0);
+    ["www/a", "www/d"].iter().for_each(|name| cluster.write(name, "two"));
+    std::fs::remove_dir_all(cluster.directory().join("www/b")).unwrap();
+    cluster.ask(&["plan", "site"]).exits(0).says("source: b/c removed, a changed, d added\n");
+}

@@ -24,6 +24,8 @@ use crate::store::Store;
 /// The check uses this placeholder path as the location of a deploy's input files. A real host
 /// keeps the files in its state directory.
 const PLACE: &str = "/deployed";
+/// How many changed files of a directory a plan names. Removed files come first.
+const NAMED_FILES: usize = 5;
 
 /// One parsed graph file of the directory. Several hosts can share it.
 struct Part {
@@ -335,6 +337,11 @@ impl Checked {
             Some(Value::Str(path)) => path.starts_with(PLACE),
             _ => false,
         };
+        if let (Some(Value::Str(old)), Some(Value::Str(new))) = (old, new)
+            && let Some(files) = differing_files(&self.inputs, old, new)
+        {
+            return files;
+        }
         match (old, new, text(old), text(new)) {
             (None, ..) => "new".to_owned(),
             (_, None, ..) => "removed".to_owned(),
@@ -353,6 +360,32 @@ impl Checked {
             _ => "differs".to_owned(),
         }
     }
+}
+
+/// Names the files in which two deployed directories differ. `None` unless `old` and `new` are both
+/// directories in `inputs`.
+fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> Option<String> {
+    let files = |directory: &str| {
+        let prefix = format!("{}/", directory.trim_end_matches('/'));
+        let below = inputs.range(prefix.clone()..);
+        let files: BTreeMap<&str, &Vec<u8>> =
+            below.map_while(|(path, bytes)| Some((path.strip_prefix(&prefix)?, bytes))).collect();
+        (directory.starts_with(PLACE) && !files.is_empty()).then_some(files)
+    };
+    let (old, new) = (files(old)?, files(new)?);
+    let removed = old.keys().filter(|path| !new.contains_key(*path)).map(|path| (path, "removed"));
+    let written = new.iter().filter_map(|(path, bytes)| match old.get(path) {
+        None => Some((path, "added")),
+        Some(before) => (before != bytes).then_some((path, "changed")),
+    });
+    let mut all = removed.chain(written).map(|(path, what)| format!("{} {what}", shown(path)));
+    let named = all.by_ref().take(NAMED_FILES).collect::<Vec<_>>().join(", ");
+    Some(match all.count() {
+        // The paths and contents are equal, so the executable bits or the directory's name differ.
+        _ if named.is_empty() => "differs".to_owned(),
+        0 => named,
+        more => format!("{named}, and {more} more"),
+    })
 }
 
 /// Counts the lines in which two texts differ. A changed line counts once.
