@@ -107,8 +107,8 @@ fn text(row: &AuthRow) -> String {
     if let (true, Some(revision)) = (row.on, row.proved) {
         lines.push(format!("exporting hosts are verified since revision {revision}"));
     }
-    for file in &row.certificate {
-        lines.push(format!("the operator's certificate and key: {file}"));
+    if !row.certificate.is_empty() {
+        lines.push(format!("the operator's certificate and key: {}", row.certificate.join(", ")));
     }
     for (host, grants) in &row.grants {
         let user = if row.users.iter().any(|user| user == host) { "" } else { " (no etcd user)" };

@@ -119,8 +119,7 @@ fn rule_key(key: &str) -> Value {
         "rule" => reference("text", "the name of the rule in messages and references"),
         "hosts" => reference("hosts", "use the rule only on these hosts"),
         "self" => json!({"enum": ["include", "exclude", "only", null],
-            "description": "whether to select this host's own exports: `include`, `exclude` or \
-                `only`"}),
+            "description": "whether to select this host's own exports"}),
         "where" => reference("where", "conditions that exports must meet"),
         "final" => {
             reference("bool", "later rules skip the exports that this rule selects; default: true")

@@ -183,7 +183,7 @@ fn setup(block: &Block) -> String {
         }
         Action::File(shown) => {
             let to = shown.to.clone().unwrap_or_default();
-            vec![format!("{} to {to}", shown.path)]
+            vec![format!("copy {} to {to}", shown.path)]
         }
         Action::Topology { .. }
         | Action::Timeline { .. }
