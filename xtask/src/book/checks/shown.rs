@@ -101,7 +101,7 @@ fn wanted(
             commands.collect::<Vec<_>>().join("\n")
         }
         Action::File(shown) if block.hide => {
-            format!("{} to {}", shown.path, shown.to.as_deref().unwrap_or_default())
+            format!("copy {} to {}", shown.path, shown.to.as_deref().unwrap_or_default())
         }
         _ if block.hide => String::new(),
         Action::Console(_) => {
