@@ -12,7 +12,7 @@ use quorate::exchange::records::record::{Seal, Sealed};
 use quorate::exchange::requests::document;
 use quorate::exchange::{Address, Content, Export, sealing};
 use quorate::ident::HostName;
-use quorate::matching::Me;
+use quorate::matching::ThisHost;
 use quorate::seal::{PrivateKey, PublicKey};
 use quorate::spec::{Fields, HostSelector};
 
@@ -57,7 +57,7 @@ fuzz_target!(|input: (&str, &[u8], u16, u8, &str, &[u8])| {
 /// An export with a forged sealed field must not be applied. The reason must fit on one line.
 fn exported(name: &str, lock: &str, bytes: &[u8]) {
     let host = |name| HostName::parse(name).expect("it is a name");
-    let mut me = Me::new(host("lb1"));
+    let mut me = ThisHost::new(host("lb1"));
     me.key = Some(Arc::new(KEYS[1].clone()));
     let keys = BTreeMap::from([("lb1".to_owned(), lock.to_owned())]);
     for field in [name, "content"] {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::ident::HostName;
-use quorate::matching::{Expression, Me, Scope, Subject, Template, Vars};
+use quorate::matching::{Expression, Scope, Subject, Template, ThisHost, Vars};
 use quorate::spec::{Fields, Value};
 
 fuzz_target!(|text: &str| {
@@ -32,7 +32,7 @@ fuzz_target!(|text: &str| {
         host_labels: &labels,
         fields: &fields,
     };
-    let me = Me::new(host.clone());
+    let me = ThisHost::new(host.clone());
     let vars = Vars::of_export(&subject, &me);
     if let Ok(expression) = Expression::new(source, Scope::Export) {
         assert_eq!(expression.truth(&vars), expression.truth(&vars));
