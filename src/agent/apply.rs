@@ -16,6 +16,7 @@ use super::graph_file::{AfterRead, Change, GraphFile, Loaded, warn_each};
 use crate::diag::Diagnostic;
 use crate::engine::Event;
 use crate::exchange::collector::KnownExports;
+use crate::exchange::requests::health;
 use crate::graph::{Collected, Graph};
 use crate::planner::{self, Input, Plan};
 use crate::yaml::Edit;
@@ -314,6 +315,7 @@ impl Agent {
         collected_before::note(before, collected, host, &self.state_dir, noop).await;
         let gone = collected.iter().filter(|one| one.gone).map(|one| one.id.clone());
         self.executor.report_removals(gone.collect::<BTreeSet<_>>());
+        desired.template_failures = health::template_failures(&messages);
         desired.messages = messages;
         (desired.store_state, desired.exports_digest) = (view.state, view.digest.clone());
         if !noop && self.store.leases_expire() {

@@ -160,12 +160,15 @@ impl Agent {
     /// after convergence, because earlier failures may be temporary.
     pub(super) fn deploy_status(&self) -> DeployStatus {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
-        let failures = if follows && self.has_settled() { engine.bad() } else { 0 };
+        let unrendered = &self.desired.template_failures;
+        let is_final = follows && self.has_settled();
+        let failures = if is_final { engine.bad() + unrendered.len() } else { 0 };
         let failed = match failures {
             0 => Vec::new(),
             _ => {
                 let failed = &self.convergence.failed;
-                failed.lock().unwrap_or_else(PoisonError::into_inner).names(self)
+                let failed = failed.lock().unwrap_or_else(PoisonError::into_inner).names(self);
+                failed.into_iter().chain(unrendered.iter().cloned()).take(FAILED_MAX).collect()
             }
         };
         DeployStatus {

@@ -184,3 +184,25 @@ fn plan_names_the_changed_files_of_a_directory() {
     std::fs::remove_dir_all(cluster.directory().join("www/b")).unwrap();
     cluster.ask(&["plan", "site"]).exits(0).says("source: b/c removed, a changed, d added\n");
 }
+
+#[test]
+fn template_of_a_rule_that_fails_on_a_host_fails_the_deploy() {
+    let cluster = Cluster::before_second_deploy();
+    let graph = "graph: site\nresources:\n  kv: [{name: k, value: v, hidden: true, export: true}]\n\
+        collect:\n- {rule: r, hosts: [h2], kind: kv, gather: {kind: file, name: all, \
+        path: OUT/h2/all, content: '{% for e in exports %}{{ e.host_labels.ip }}{% endfor %}'}}\n";
+    cluster.write("site.yaml", graph);
+    // h2 may report its success before the first export arrives, so ignore the exit code.
+    cluster.deploy(&[]).says("deploy 2  stored");
+    cluster.until("h2 fails", |states| states["h2"] == "failed");
+    cluster.deploy(&[]).exits(6).says("h2        1 resource failed: file[all]");
+}
+
+#[test]
+fn sealed_field_in_a_deploy_causes_a_warning() {
+    let cluster = Cluster::before_second_deploy();
+    let file = "{name: /pw, content: pw, hidden: true, export: {to: [h1], seal: [content]}}";
+    cluster.write("h2.yaml", &format!("graph: site\nresources:\n  file: [{file}]\n"));
+    let warning = "warning: h2.yaml:3: `seal` does not protect file[/pw] here";
+    cluster.ask(&["plan", "site"]).exits(0).says(warning);
+}

@@ -22,6 +22,8 @@ pub(super) struct DesiredState {
     pub(super) planner: Planner,
     /// Messages that explain why the collect rules do not apply certain exports.
     pub(super) messages: Vec<String>,
+    /// The collected resources that are not applied because a template of their rule fails.
+    pub(super) template_failures: Vec<String>,
     /// Collected resources that must be removed after a restart if no host exports them by then.
     /// This is a copy of the list in the state directory.
     pub(super) pending_removals: Vec<Collected>,
@@ -41,6 +43,7 @@ impl DesiredState {
         DesiredState {
             planner: Planner::new(pending_removals.clone()),
             messages: Vec::new(),
+            template_failures: Vec::new(),
             pending_removals,
             store_state: StoreState::default(),
             exports_digest: String::new(),

@@ -180,8 +180,10 @@ fn compare(
     let hosts = hosts.iter().filter(is_concerned).cloned().collect();
     let mut checked = Checked { hosts, ..Checked::default() };
     if let Some((_, parts)) = change.new.and_then(|(id, _)| directories.get(&id)) {
-        checked.warnings =
-            parts.files.values().flat_map(|one| unused_entries(one, known)).collect();
+        checked.warnings = (parts.files.values())
+            .flat_map(|part| [unused_entries(part, known), exposed_secret(part)])
+            .flatten()
+            .collect();
     }
     for (_, parts) in directories.values() {
         checked.inputs.extend(parts.inputs.clone());
@@ -233,6 +235,21 @@ fn unused_entries(part: &Part, known: &Known) -> Option<String> {
     Some(format!(
         "warning: {}:{line}: `hosts` of {id}{others} selects no host; see `quorate host list`\n",
         shown(&part.name)
+    ))
+}
+
+/// Warns about the first resource with sealed fields. Their values stand in the graph file, which
+/// the deploy gives to every host.
+fn exposed_secret(part: &Part) -> Option<String> {
+    let mut resources = part.program.as_ref()?.resources.iter();
+    let first =
+        resources.find(|one| one.export.as_ref().is_some_and(|it| !it.terms.seal.is_empty()))?;
+    Some(format!(
+        "warning: {}:{}: `seal` does not protect {} here, because every host can read every file \
+         of a deploy; export secrets from a host that runs its own graph file\n",
+        shown(&part.name),
+        first.place(None).line,
+        shown(&first.id.to_string())
     ))
 }
 

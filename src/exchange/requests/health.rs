@@ -17,6 +17,16 @@ pub fn degrades(message: &str) -> bool {
     }
 }
 
+/// The resources that these messages report as not applied because a template failed. The reasons
+/// are left out, because they could contain secrets.
+pub fn template_failures(messages: &[String]) -> Vec<String> {
+    let resource = |message: &String| {
+        let (subject, _) = message.strip_prefix("XC05 ")?.split_once(": ")?;
+        Some(subject.to_owned())
+    };
+    messages.iter().filter_map(resource).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
