@@ -198,7 +198,7 @@ fn render_details(row: &Row, now_ms: u64) -> String {
             row.revision,
             age(row, now_ms),
             row.bytes,
-            auth(row)
+            if row.proved { "authenticated" } else { "not authenticated" }
         ),
     ];
     for (key, value) in &row.labels {
@@ -349,8 +349,8 @@ mod tests {
         assert_eq!(
             render_details(&denied, 1_005_000),
             "file[a] from web1: denied (policy rule 2)\n  channel   default\n  to        lb*\n  \
-             lifetime  session\n  revision  7, 5s old, 312 bytes, no\n  label     role: web\n  \
-             field     content: \"x\\u001by\"\n"
+             lifetime  session\n  revision  7, 5s old, 312 bytes, not authenticated\n  \
+             label     role: web\n  field     content: \"x\\u001by\"\n"
         );
     }
 }

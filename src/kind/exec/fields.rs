@@ -91,9 +91,9 @@ pub(super) const FIELDS: &[FieldDef] = &[
         "watchfiles",
         "absolute paths; the resource runs when a path or one of its direct entries changes",
     ),
-    text("send_output", "the value to send as `output` if guards have prevented all runs so far"),
-    text("send_stdout", "the value to send as `stdout` if guards have prevented all runs so far"),
-    text("send_stderr", "the value to send as `stderr` if guards have prevented all runs so far"),
+    text("send_output", "the value to send as `output` until the command has run once"),
+    text("send_stdout", "the value to send as `stdout` until the command has run once"),
+    text("send_stderr", "the value to send as `stderr` until the command has run once"),
 ];
 
 /// The values that an `exec` can send to other resources.
