@@ -136,7 +136,8 @@ impl Agent {
             }
             LoopEvent::Signal(SignalMeaning::Reload) => {
                 tracing::info!(
-                    "SIGHUP received, reloading the graph file and retrying failed resources"
+                    "SIGHUP received: reloading the graph file and retrying the resources that \
+                     failed"
                 );
                 self.graph_file.read_again();
                 if !self.graph_file.revives_after_read() {

@@ -501,8 +501,8 @@ fn log_start(settings: &Settings, state_dir: &Path) {
     let stays = settings.converged.is_none_or(|one| !one.exit);
     if settings.cluster.is_none() && settings.named && stays {
         tracing::info!(
-            "standalone agent, other hosts cannot join; to create a cluster, start the first host \
-             with --ideal-cluster-size and the others with --seeds"
+            "this agent is standalone, so other hosts cannot join; to create a cluster, start \
+             the first host with --ideal-cluster-size and the others with --seeds"
         );
     }
 }

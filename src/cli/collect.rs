@@ -52,7 +52,7 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show which rule collects each export, or which condition failed
+    /// Show which rule collects each export, or why an export is not collected
     Explain(ExplainArgs),
     /// Confirm that this host may drop exports that have disappeared from the store
     Accept(AcceptArgs),
@@ -67,8 +67,8 @@ the exports that the store has now.\n\n\
 Exit codes: 0 done; 1 no agent answers; 2 invalid command line."
 )]
 struct AcceptArgs {
-    /// Let this collect rule drop the exports that have disappeared, even if their number exceeds
-    /// its `max_drop`
+    /// Let this collect rule drop the exports that have disappeared, even if there are more than
+    /// its `max_drop` allows
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the store's current exports, even if the store was replaced or restored to an older
@@ -93,7 +93,7 @@ struct ExplainArgs {
     /// Test the collect rules of this graph file
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
-    /// Test the rules as if on HOST; uses the current exports unless --exports is given
+    /// Test the rules as HOST would apply them; uses the current exports unless --exports is given
     #[arg(long, alias = "host", value_name = "HOST")]
     on: Option<String>,
     /// Print one JSON document

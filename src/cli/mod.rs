@@ -120,7 +120,7 @@ enum Command {
     /// Write the manual pages of all commands
     #[command(hide = true)]
     Man(man::Args),
-    /// Print host or export names for a completion script
+    /// Print the host or export names that a completion script suggests
     #[command(hide = true)]
     Complete(complete::Args),
 }

@@ -76,7 +76,7 @@ pub(super) struct Args {
     )]
     tmp_prefix: bool,
 
-    /// Client URLs of hosts in the cluster to join
+    /// Client URLs of hosts in the cluster that this host should join
     #[arg(
         long,
         short,
@@ -87,7 +87,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     seeds: Vec<String>,
-    /// Client URLs, where etcd on this host serves clients [default: http://127.0.0.1:2379]
+    /// URLs at which this host's etcd listens for clients [default: http://127.0.0.1:2379]
     #[arg(
         long,
         global = true,
@@ -97,7 +97,8 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     client_urls: Vec<String>,
-    /// Peer URLs, where etcd on this host serves other members [default: http://127.0.0.1:2380]
+    /// Peer URLs at which this host's etcd listens for other members [default:
+    /// http://127.0.0.1:2380]
     #[arg(
         long,
         visible_alias = "peer-urls",
@@ -156,12 +157,12 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     zone: Option<String>,
-    /// Let etcd check membership changes, too (--strict-reconfig-check)
+    /// Also turn on etcd's own check of membership changes (--strict-reconfig-check)
     ///
     /// Changes take longer, and a dead voter is removed before another host takes its place.
     #[arg(long, global = true, env = "QUORATE_ETCD_STRICT", help_heading = "Cluster")]
     etcd_strict: bool,
-    /// Whether the host leaves the cluster after INT (ctrl-c)
+    /// Whether the host leaves the cluster when the agent gets SIGINT (ctrl-c)
     #[arg(
         long,
         global = true,
@@ -171,7 +172,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     on_int: OnSignal,
-    /// Whether the host leaves the cluster after TERM
+    /// Whether the host leaves the cluster when the agent gets SIGTERM
     #[arg(
         long,
         global = true,
@@ -181,7 +182,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     on_term: OnSignal,
-    /// Do not join the cluster again after this host was removed from it
+    /// Do not rejoin the cluster if this host is removed from it
     #[arg(long, global = true, env = "QUORATE_NO_REJOIN", help_heading = "Cluster")]
     no_rejoin: bool,
     /// Size limit of etcd's database in MiB; must match on all hosts [default: 2048]
@@ -200,8 +201,8 @@ pub(super) struct Args {
     etcd_heartbeat: Option<u32>,
     /// Election timeout of etcd in milliseconds; must match on all hosts [default: 1000]
     ///
-    /// The voters elect another leader after this time without a heartbeat. 200 works well for
-    /// hosts in the same data centre.
+    /// If the voters get no heartbeat for this long, they elect another leader. A value of 200
+    /// works well for hosts in the same data centre.
     #[arg(
         long,
         global = true,
@@ -219,7 +220,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     no_server: bool,
-    /// Allow http:// URLs that other machines can reach
+    /// Allow http:// URLs even if other machines can reach them
     ///
     /// Anyone on the network can then read and change the whole store.
     #[arg(long, global = true, env = "QUORATE_INSECURE_NETWORK", help_heading = "Cluster")]
@@ -277,7 +278,8 @@ pub(super) struct Args {
     /// them.
     #[arg(long, global = true, env = "QUORATE_WITHDRAW", help_heading = "Behaviour")]
     withdraw: bool,
-    /// Count the host as converged only when its changes are on disk and survive a power failure
+    /// Count the host as converged only once its changes are on disk and would survive a power
+    /// failure
     #[arg(long, global = true, env = "QUORATE_DURABLE", help_heading = "Behaviour")]
     durable: bool,
     /// Run at most this many resources at the same time; 0 or less means no limit

@@ -9,7 +9,7 @@ use crate::cluster::tls::{Secret, TlsFlags};
 #[command(next_help_heading = "Security")]
 #[group(skip)]
 pub(super) struct Args {
-    /// One-time join token from `quorate cluster token`, to get a certificate for this host
+    /// One-time join token from `quorate cluster token`; this host uses it to get its certificate
     ///
     /// Other users of this machine can see the token in the process list. It is safer to use
     /// --token-file or the environment variable.
@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(long, global = true, env = "QUORATE_JOIN_PORT", value_name = "PORT",
         value_parser = clap::value_parser!(u16).range(1..))]
     join_port: Option<u16>,
-    /// Certificate of this host, instead of one from the cluster's own CA
+    /// Use this certificate for this host, instead of one issued by the cluster's own CA
     #[arg(long, global = true, env = "QUORATE_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
     /// Private key of the certificate

@@ -54,8 +54,8 @@ pub enum StartError {
     /// The state directory belongs to a cluster, but the agent was started in standalone mode.
     #[error(
         "state directory {} belongs to a cluster, but this agent was started without cluster \
-        options; start it with the options of its last start ({options}), or run `quorate state \
-        reset` first to run this host standalone",
+         options; use the same options as last time ({options}); to run this host standalone, \
+         run `quorate state reset` first",
         folder.display()
     )]
     OfCluster {
@@ -66,7 +66,7 @@ pub enum StartError {
     },
     /// The directory contains files that are not part of an agent's state.
     #[error(
-        "{} cannot be a state directory: {why}; name an empty directory with --prefix",
+        "{} cannot be a state directory: {why}; set --prefix to an empty directory",
         folder.display()
     )]
     NoStateFolder {
@@ -134,7 +134,10 @@ pub enum StartError {
         who: String,
     },
     /// Another process uses a port.
-    #[error("port {port} on {address} is taken{by}; free it or choose another with {flag}{advice}")]
+    #[error(
+        "port {port} on {address} is taken{by}; free it, or choose another port with \
+         {flag}{advice}"
+    )]
     PortTaken {
         /// The port.
         port: u16,
@@ -149,7 +152,8 @@ pub enum StartError {
     },
     /// The address does not belong to this host.
     #[error(
-        "cannot listen on {address} port {port}: {why}; set an address of this host with `{flag}`"
+        "cannot listen on {address} port {port}: {why}; use one of this host's addresses in \
+         `{flag}`"
     )]
     NoAddress {
         /// The address.
@@ -259,7 +263,7 @@ pub enum StartError {
         why: String,
     },
     /// `--no-server` was given without a cluster to use.
-    #[error("--no-server needs --seeds, the client URLs of the cluster to use")]
+    #[error("--no-server needs --seeds; pass the client URLs of an existing cluster")]
     NoSeeds,
     /// The state directory does not exist and cannot be created.
     #[error(

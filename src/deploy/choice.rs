@@ -95,7 +95,7 @@ pub enum RollbackRefused {
     #[error("deploy {0} was already rolled back; choose another from `quorate deploy list`")]
     RolledBack(u64),
     /// The target deploy is already the newest active deploy.
-    #[error("deploy {0} is the newest one already")]
+    #[error("deploy {0} is already the newest one")]
     Newest(u64),
 }
 

@@ -76,14 +76,14 @@ pub enum DirectoryError {
     Empty,
     /// The directory contains too many files.
     #[error(
-        "the directory contains {0} files, and at most {FILES_MAX} can be deployed; deploy a \
-         directory that contains only the files that hosts need"
+        "the directory contains {0} files, but the limit for a deploy is {FILES_MAX}; include \
+         only the files that the hosts need"
     )]
     TooMany(usize),
     /// The directory's files are too large.
     #[error(
-        "the files total {} MiB, and at most {} MiB can be deployed; the largest are {largest}; \
-         let hosts download large files with an `exec`",
+        "the files total {} MiB, but the limit for a deploy is {} MiB; the largest files are \
+         {largest}; use an `exec` to download large files on the hosts",
         bytes.div_ceil(1 << 20),
         BYTES_MAX >> 20
     )]
@@ -326,7 +326,7 @@ pub(super) mod tests {
         };
         let files = vec![file("a", 1), file("b", 9), file("c", 5), file("d", 2)];
         let error = Directory::new(files).unwrap_err().to_string();
-        assert!(error.contains("17 MiB") && error.contains("at most 16 MiB"), "{error}");
+        assert!(error.contains("17 MiB") && error.contains("is 16 MiB"), "{error}");
         assert!(error.contains("b (9 MiB), c (5 MiB), d (2 MiB)"), "{error}");
         assert!(Directory::new(vec![file("a", 16)]).is_ok());
         assert_eq!(Directory::new(Vec::new()), Err(DirectoryError::Empty));

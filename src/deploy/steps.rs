@@ -25,7 +25,9 @@ pub enum StepError {
     #[error("expected a number above 0, a percentage from 1% to 100%, or `all`, as in 1,10%,all")]
     Invalid,
     /// No host is online to try the deploy on.
-    #[error("--steps needs an online host to try the deploy on; see `quorate deploy status`")]
+    #[error(
+        "--steps needs at least one online host for its first step; see `quorate deploy status`"
+    )]
     NoHost,
 }
 

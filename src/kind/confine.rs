@@ -41,8 +41,8 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 /// The path leads out of the directory that a collect rule permits.
 #[derive(Debug, Error)]
 #[error(
-    "XC04: {what} outside {within}/, which the collect rule does not allow; remove the link, or \
-     change `within` in the rule"
+    "XC04: {what} outside {within}/, and the collect rule does not allow that; remove the \
+     link, or change `within` in the rule"
 )]
 struct Outside {
     within: String,

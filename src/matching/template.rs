@@ -36,7 +36,7 @@ impl Scope {
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum TemplateError {
     /// A value that is inserted into a path is not a single plain segment.
-    #[error("\"{0}\" is not one path segment")]
+    #[error("\"{0}\" is not a single file or directory name")]
     Segment(String),
     /// A variable in the template is undefined.
     #[error("{0} is undefined")]

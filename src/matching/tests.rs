@@ -140,7 +140,10 @@ fn a_text_is_a_template_and_one_expression_alone_keeps_its_type() {
 #[test]
 fn value_in_a_path_is_a_single_part_of_it() {
     assert_eq!(path("/srv/{{ host }}/x"), Ok("/srv/web1/x".into()));
-    assert_eq!(path("/srv/{{ name }}"), Err("\"a/b\" is not one path segment".into()));
+    assert_eq!(
+        path("/srv/{{ name }}"),
+        Err("\"a/b\" is not a single file or directory name".into())
+    );
     assert_eq!(path("/srv/{{ name|slug }}"), Ok("/srv/a-b".into()));
     assert_eq!(path("/srv/{{ name|subpath }}"), Ok("/srv/a/b".into()));
     for wrong in ["..", ".", "", "/etc", "a/../b", "a//b"] {

@@ -75,7 +75,7 @@ fn directory_of_50_mb_is_rejected_with_its_largest_files() {
         file.unwrap().set_len(size * 1_000_000).unwrap();
     }
     let (said, written) = cluster.written_during(|| cluster.deploy(&[]));
-    let said = said.exits(1).says("at most 16 MiB");
+    let said = said.exits(1).says("is 16 MiB");
     said.says("files/a (20 MiB), files/c (14 MiB), files/d (11 MiB);");
     assert_eq!(written, Vec::<String>::new());
 }

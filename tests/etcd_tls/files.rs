@@ -73,7 +73,8 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     theirs.give(&mut config, &LOCAL, 2050);
     config.flags.tls.trusted_ca_file = Some(ours.file.clone());
     let want = format!(
-        "the certificate {} was not issued by a CA in {}; pass a certificate and a CA file that \
+        "the certificate {} was not issued by any CA listed in {}; pass a certificate and a CA \
+         file that \
          belong together",
         config.flags.tls.cert_file.as_ref().unwrap().display(),
         ours.file.display()
@@ -92,8 +93,8 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     config.flags.insecure_network = true;
     let plain = url.replace("https", "http");
     let want = format!(
-        "{plain} accepts only TLS; use https://, and pass --token (see `quorate cluster token`), \
-         or --cert-file, --key-file and --trusted-ca-file"
+        "{plain} accepts only TLS, so use https://; also pass either --token (see `quorate \
+         cluster token`) or all of --cert-file, --key-file and --trusted-ca-file"
     );
     assert_eq!(refused(config).await, (3, want));
     assert!(put(&handle.store, "/quorate/1/kv/a", "1").await, "the first is undisturbed");
@@ -188,7 +189,8 @@ async fn faulty_certificate_files_are_rejected_before_start() {
     let mut config = good();
     config.flags.tls.trusted_ca_file = Some(theirs.file.clone());
     let want = format!(
-        "the certificate {shown} was not issued by a CA in {}; pass a certificate and a CA file \
+        "the certificate {shown} was not issued by any CA listed in {}; pass a certificate and a \
+         CA file \
          that belong together",
         theirs.file.display()
     );

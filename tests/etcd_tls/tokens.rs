@@ -131,8 +131,8 @@ async fn used_forged_and_expired_tokens_are_rejected() {
 
     // Send the invalid join requests first, to check that they do not use up the valid token.
     let config = Site::new("h2").config(&[&url]);
-    let want = "this host has no certificate for the cluster; run `quorate cluster token` on a \
-        host of the cluster and pass the token with --token, or pass --cert-file, --key-file and \
+    let want = "this host has no certificate for the cluster; either pass --token (run `quorate \
+        cluster token` on a host in the cluster to get one), or pass --cert-file, --key-file and \
         --trusted-ca-file";
     assert_eq!(refused(config).await, (3, want.to_owned()));
 
@@ -269,7 +269,7 @@ async fn only_voters_hold_the_ca_key() {
     let (port, state) = (first.client + 2, site.path("state"));
     let ask = async |path: &str, body: &str, own: bool| post(port, path, body, &state, own).await;
     let said = ask("/1/authority", r#"{"host":"h2"}"#, true).await;
-    assert!(said.contains("the certificate of h2 is not that of a member"), "{said}");
+    assert!(said.contains("h2 did not present a member's certificate"), "{said}");
     for (body, own) in [(r#"{"host":"h1"}"#, true), (r#"{"host":"h2"}"#, false)] {
         let said = ask("/1/authority", body, own).await;
         assert!(said.contains("neither a token nor a valid certificate"), "{body} {own}: {said}");

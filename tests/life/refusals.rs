@@ -83,7 +83,7 @@ fn addresses_of_other_hosts_are_rejected() {
             // An address that is reserved for documentation.
             "http://192.0.2.1:2379",
             "cannot listen on 192.0.2.1 port 2379: Cannot assign requested address (os error \
-             99); set an address of this host with `--client-urls`",
+             99); use one of this host's addresses in `--client-urls`",
         ),
     ] {
         let mut words = with(host.words(&[]), "--client-urls", url);
@@ -127,7 +127,7 @@ fn port_in_use_is_rejected_with_its_owner() {
     let other = TcpListener::bind(("127.0.0.1", host.client)).unwrap();
     let name = fs::read_to_string("/proc/self/comm").unwrap();
     let sentence = format!(
-        "port {} on 127.0.0.1 is taken by {} (pid {}); free it or choose another with \
+        "port {} on 127.0.0.1 is taken by {} (pid {}); free it, or choose another port with \
          --client-urls",
         host.client,
         name.trim(),
@@ -140,8 +140,8 @@ fn port_in_use_is_rejected_with_its_owner() {
     let second = Host::new("h2");
     let words = with(second.words(&[&host]), "--server-urls", &host.peer_url());
     let sentence = format!(
-        "port {} on 127.0.0.1 is taken by etcd (pid {}, member h1-*); free it or choose another \
-         with --server-urls",
+        "port {} on 127.0.0.1 is taken by etcd (pid {}, member h1-*); free it, or choose another \
+         port with --server-urls",
         host.peer,
         host.etcds()[0]
     );
@@ -257,9 +257,9 @@ fn cluster_state_is_rejected_without_cluster_options() {
     let alone = ["--hostname", "h1", "--prefix", &prefix, "empty"].map(str::to_owned);
     let sentence = format!(
         "state directory * belongs to a cluster, but this agent was started without cluster \
-         options; start it with the options of its last start (--client-urls {} --server-urls {} \
-         --ideal-cluster-size 3 --dead-after 3), or run `quorate state reset` first to run this \
-         host standalone",
+         options; use the same options as last time (--client-urls {} --server-urls {} \
+         --ideal-cluster-size 3 --dead-after 3); to run this host standalone, run `quorate state \
+         reset` first",
         host.client_url(),
         host.peer_url()
     );
@@ -271,8 +271,8 @@ fn directory_in_other_use_is_rejected_as_state() {
     let host = Host::new("h1");
     fs::create_dir(host.state()).expect("a directory");
     fs::write(host.state().join("letter.txt"), "dear").expect("a file");
-    let sentence = "* cannot be a state directory: it contains letter.txt; name an empty directory \
-                    with --prefix";
+    let sentence =
+        "* cannot be a state directory: it contains letter.txt; set --prefix to an empty directory";
     host.refused(&host.words(&[]), 3, sentence);
     let shared = tempfile::tempdir().expect("a directory");
     let mode = fs::Permissions::from_mode(0o1777);
@@ -280,8 +280,8 @@ fn directory_in_other_use_is_rejected_as_state() {
     let words = with(host.words(&[]), "--prefix", &shared.path().display().to_string());
     let mut command = host.command(&words);
     command.env("TMPDIR", shared.path());
-    let sentence = "* cannot be a state directory: all users of this machine share it; name an \
-                    empty directory with --prefix";
+    let sentence = "* cannot be a state directory: all users of this machine share it; set \
+        --prefix to an empty directory";
     host.refused_as(command, 3, sentence);
     let now = fs::metadata(shared.path()).expect("it is there").permissions();
     assert_eq!(now.mode() & 0o7777, mode.mode());

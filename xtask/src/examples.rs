@@ -20,7 +20,7 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run the steps in the README of each example and check that they print the output shown there
+    /// Run the steps in each example's README, and check that their output matches the README
     Run {
         /// Names of the examples [default: all examples]
         names: Vec<String>,

@@ -59,7 +59,7 @@ enum Verb {
     Cluster(cluster::Args),
     /// Build the container image of the nodes
     Image(image::Args),
-    /// Check whether this machine can run clusters, examples and the book
+    /// Check whether this machine can run clusters, the examples and the book's commands
     Doctor(doctor::Args),
     /// Run the examples end to end
     Examples(examples::Args),
@@ -75,7 +75,7 @@ enum Verb {
     Chaos(chaos::Args),
     /// Run benchmarks
     Bench(bench::Args),
-    /// Supervise the main process of a node that runs without a container
+    /// Supervise a node's main process when the node runs without a container
     #[command(hide = true)]
     RunNode {
         /// The node's folder

@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Run only the kinds of tests whose name contains TEXT, such as unit, toolkit, cli, etcd,
+    /// Run a kind of test only if its name contains TEXT, such as unit, toolkit, cli, etcd,
     /// containers, examples or book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,

@@ -202,10 +202,16 @@ impl Follower {
         let Some(deploy) = state.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
         let Some(previous) = self.reader.stored(saved).await else {
-            tracing::error!(id, "cluster lost after a deploy; cannot read the previous deploy");
+            tracing::error!(
+                id,
+                "lost contact with the cluster after a deploy; cannot read the previous deploy"
+            );
             return self.save(state).await;
         };
-        tracing::error!(id, "cluster lost after a deploy, returning to the previous deploy");
+        tracing::error!(
+            id,
+            "lost contact with the cluster after a deploy, returning to the previous deploy"
+        );
         state.abandoned.push(deploy.clone());
         // The return fails if the previous deploy no longer compiles. The agent then keeps the new
         // deploy, so wait until the store answers again and save the new deploy then. If the return

@@ -221,7 +221,7 @@ impl DeployFollower {
         match deploy {
             _ if was == running => {}
             Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
-            None => tracing::info!("no deploy is meant for this host any more"),
+            None => tracing::info!("no deploy targets this host any more"),
         }
     }
 }

@@ -32,7 +32,10 @@ impl Reader {
         match self.load(deploy, Some(data)).await {
             Ok(prepared) => Some(prepared),
             Err(why) => {
-                tracing::warn!(error = %why, "cannot use the deploy in the state directory");
+                tracing::warn!(
+                    error = %why,
+                    "cannot use the deploy that is saved in the state directory"
+                );
                 None
             }
         }

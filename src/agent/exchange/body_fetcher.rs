@@ -64,7 +64,10 @@ impl Fetching {
                     return (digest, content);
                 }
                 Some(Err(error)) => {
-                    tracing::error!(%error, "the task that fetches a large export failed")
+                    tracing::error!(
+                        %error,
+                        "cannot fetch a large export: the background task failed"
+                    )
                 }
                 None => std::future::pending().await,
             }

@@ -72,7 +72,10 @@ pub(super) async fn read(state_dir: &Path) -> Option<Cached> {
     };
     let written = serde_json::from_slice::<CacheFile>(&bytes).ok().filter(|one| one.v == 1);
     let Some(written) = written else {
-        tracing::warn!(path = %path.display(), "ignoring damaged saved exports");
+        tracing::warn!(
+            path = %path.display(),
+            "ignoring the saved exports because their file is damaged"
+        );
         return None;
     };
     let exports: Vec<Arc<Export>> = written.exports.iter().filter_map(export).collect();

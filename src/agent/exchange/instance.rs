@@ -30,7 +30,10 @@ pub(super) async fn instance(state_dir: &Path) -> String {
                 return identity.instance;
             }
             _ => {
-                tracing::warn!(path = %path.display(), "replacing the damaged identity")
+                tracing::warn!(
+                    path = %path.display(),
+                    "the identity file of this agent is damaged, creating a new identity"
+                )
             }
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

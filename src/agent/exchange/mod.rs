@@ -250,7 +250,10 @@ impl ExchangeTasks {
         self.cancel.cancel();
         for task in std::mem::take(&mut self.tasks) {
             if let Err(error) = task.await {
-                tracing::warn!(%error, "a task that publishes or collects exports ended early");
+                tracing::warn!(
+                    %error,
+                    "a background task for publishing or collecting exports stopped unexpectedly"
+                );
             }
         }
     }

@@ -120,11 +120,14 @@ impl Publisher {
             && let Err(error) =
                 with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
         {
-            tracing::debug!(%error, "cannot remove this host's convergence record");
+            tracing::debug!(%error, "cannot remove the record of whether this host has converged");
         }
         for lease in state.lease.into_iter().chain(state.lifetimes.leases()) {
             if let Err(error) = with_timeout(self.store.revoke(lease)).await {
-                tracing::warn!(%error, "cannot withdraw exports; they expire with their lease");
+                tracing::warn!(
+                    %error,
+                    "cannot withdraw exports; they will be removed when their lease expires"
+                );
             }
         }
     }
@@ -288,7 +291,8 @@ impl Publisher {
         if let Some(why) = why.as_ref().filter(|why| state.key_error.as_ref() != Some(*why)) {
             tracing::warn!(
                 error = %why,
-                "cannot publish the public key, retrying; this host cannot receive sealed exports"
+                "cannot publish the public key, retrying; until this succeeds, this host cannot \
+                 receive sealed exports"
             );
         }
         state.key_error = why;

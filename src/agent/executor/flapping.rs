@@ -70,7 +70,10 @@ impl Flapping {
         one.soon = if now - one.ended < one.memory() { one.soon.saturating_add(1) } else { 0 };
         // Warn only if the conflict has not been reported already.
         if one.soon == FREE + 1 && one.back < REPORT_AFTER {
-            tracing::warn!(%resource, "resource keeps changing, delaying its runs");
+            tracing::warn!(
+                %resource,
+                "resource keeps changing, so the agent waits longer between runs"
+            );
         }
         delay_after(one.soon)
     }

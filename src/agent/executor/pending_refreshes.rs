@@ -26,7 +26,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "ignoring the saved refreshes, because their file cannot be removed"
+            "cannot remove the file of pending refreshes, so these refreshes are skipped"
         );
         return Vec::new();
     }

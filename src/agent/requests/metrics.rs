@@ -71,7 +71,7 @@ async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
             match tokio::time::timeout(PATIENCE, serve(stream, sender)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(failure)) => tracing::debug!("metrics: {failure}"),
-                Err(_) => tracing::debug!("metrics: a client took too long"),
+                Err(_) => tracing::debug!("a client of the metrics server timed out"),
             }
             drop(place);
         });

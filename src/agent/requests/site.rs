@@ -228,7 +228,11 @@ impl SiteRequests {
     async fn forget(&self, host: &HostName) {
         let then = vec![Op::Delete { key: keys::convergence(host) }];
         if let Err(error) = self.store.txn(Txn { when: Vec::new(), then }).await {
-            tracing::debug!(%host, %error, "cannot remove the convergence record");
+            tracing::debug!(
+                %host,
+                %error,
+                "cannot remove the record of whether the decommissioned host has converged"
+            );
         }
     }
 

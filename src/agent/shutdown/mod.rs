@@ -135,7 +135,7 @@ impl Shutdown {
     pub(super) fn restart_for(&mut self, order: AgentOrder) -> Event {
         self.restart = Some(order);
         self.stage = ShutdownStage::Stopping { leave: false };
-        tracing::info!("stopping to restart");
+        tracing::info!("stopping the agent in order to restart it");
         Event::Stop
     }
 
@@ -151,7 +151,7 @@ impl Shutdown {
 
     /// Stops when `--max-runtime` is over: cancels all runs, and waits only briefly for their end.
     pub(super) fn out_of_time(&mut self, now: Instant) -> Option<Event> {
-        tracing::error!("--max-runtime reached before the agent was done, stopping");
+        tracing::error!("stopping: --max-runtime ran out before the agent was done");
         self.end(EXIT_TIME)?;
         self.gives_up = now.checked_add(PATIENCE);
         Some(Event::Hurry)

@@ -240,7 +240,9 @@ impl Watcher {
             }
         };
         if timeout(DRAIN_LIMIT, rest).await.is_err() {
-            tracing::debug!("a watchcmd has exited, but a child process still has its output pipe");
+            tracing::debug!(
+                "a watchcmd has exited, but one of its child processes keeps the output pipe open"
+            );
         }
         let end = match status {
             Ok(status) if status.success() => End::Clean,

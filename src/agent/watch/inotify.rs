@@ -265,7 +265,7 @@ impl FileWatcher {
                 self.mounted.add(wd, id);
             }
             Err(error) => {
-                tracing::debug!("cannot watch {} as a mount point: {error}", file.display())
+                tracing::debug!("cannot watch the mount point {}: {error}", file.display())
             }
         }
     }

@@ -180,7 +180,7 @@ impl Watches {
             tracing::warn!(
                 interval_seconds = seconds,
                 error = %message,
-                "graph file watch unavailable, polling instead"
+                "cannot watch the graph file, polling instead"
             );
         }
         self.unwatched.insert(id, (message, now + POLL));
@@ -380,7 +380,7 @@ impl Watches {
                         %resource,
                         interval_seconds = seconds,
                         error = %message,
-                        "file watch unavailable, polling instead"
+                        "cannot watch a file, polling instead"
                     );
                 }
                 paths.insert(id);

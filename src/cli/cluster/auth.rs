@@ -44,14 +44,14 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Also allow exports to this channel; a channel is always allowed if it is in use or the
-        /// policy names it
+        /// Also allow exports to this channel; channels that are in use or named in the policy are
+        /// always allowed
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate that a machine without an agent uses for deploys
+    /// Revoke the certificate of a machine that deploys without running an agent
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]

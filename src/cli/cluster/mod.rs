@@ -67,7 +67,7 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show all hosts and members, and why membership changes have to wait
+    /// Show all hosts and members, and the reason for any delayed membership change
     Status(status::Args),
     /// Show or set the desired number of voters
     Size(change::Size),
@@ -91,13 +91,13 @@ enum Verb {
     Rejoin(rejoin::Args),
     /// List the latest membership changes
     History(history::Args),
-    /// Show the last decision about the cluster's membership, and its reasons
+    /// Show the last membership decision and why it was made
     Explain(explain::Args),
     /// Manage etcd authentication, which lets each host write only its own keys
     Auth(auth::Args),
     /// Create a token that lets a new host join and get its certificate
     Token(token::Args),
-    /// Show or replace the CA, which issues the certificates of the cluster
+    /// Show or replace the CA that issues the cluster's certificates
     Authority(authority::Args),
     /// Lock out a host: revoke its certificate, remove its vote and ignore its exports
     Expel(expel::Args),

@@ -63,7 +63,7 @@ struct Wanted {
     /// Restore the cluster from the data of this host
     #[arg(long)]
     lost_quorum: bool,
-    /// Like --lost-quorum, but after the addresses of all hosts have changed
+    /// Like --lost-quorum, but use it when the addresses of all hosts have changed
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

@@ -39,11 +39,10 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=1000))]
     uses: u16,
-    /// Let the new hosts use this name or address even if other hosts use it too, for example
-    /// behind NAT
+    /// Allow the new hosts to share this name or address with other hosts, for example behind NAT
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
-    /// Create a token that lets a machine run `quorate deploy` without an agent
+    /// Create a token so that a machine that has no agent can run `quorate deploy`
     #[arg(long, conflicts_with = "shared")]
     deployer: bool,
     /// Print one JSON document

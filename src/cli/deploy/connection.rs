@@ -114,7 +114,7 @@ impl Connection {
         let Some((folder, known)) = certificate::find(seeds) else {
             return Err(CommandError::failed(format!(
                 "this machine has no certificate for {}; run `quorate cluster token --deployer` on \
-                 a host of the cluster, and pass the token with --token-file",
+                 a host in the cluster, and pass the token with --token-file",
                 seeds.join(", ")
             )));
         };

@@ -95,22 +95,22 @@ struct Submit {
     /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
     /// Each value says how many online hosts run the deploy after that step, as a number or a
-    /// percentage. It includes the hosts of earlier steps. The command selects hosts in the order
-    /// of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
+    /// percentage. The hosts of earlier steps count towards this value. The command selects hosts
+    /// in the order of their names. Ctrl-C pauses the deploy. To continue, run the same command
+    /// again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// A host that loses contact with the cluster because of this deploy returns to its previous
-    /// deploy after SECONDS; 0 means never [default: 120]
+    /// If this deploy cuts a host off from the cluster, the host returns to its previous deploy
+    /// after SECONDS; 0 means never [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
     /// Description of the deploy, shown by `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Deploy even if an earlier deploy with the same content was rolled back or was rejected by a
-    /// host
+    /// Deploy even if the same content was rolled back earlier, or a host rejected it
     #[arg(long)]
     again: bool,
-    /// Only deploy if the newest deploy has this number; 0 means that no deploy may exist yet
+    /// Only deploy if the newest deploy has this number; with 0, only if there is no deploy yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }
@@ -148,7 +148,7 @@ enum Verb {
     Plan {
         /// The directory to compare with the newest deploy
         directory: PathBuf,
-        /// Plan a deploy to these hosts only, given as names or as patterns such as web*
+        /// Limit the plan to these hosts, given as names or as patterns such as web*
         #[arg(long, value_name = "HOST", value_delimiter = ',')]
         on: Vec<String>,
         /// Print one JSON document

@@ -180,6 +180,6 @@ mod tests {
         let file = fs::File::create(home.path().join("image")).unwrap();
         file.set_len(50 << 20).unwrap();
         let refused = read(home.path()).err().unwrap().sentence;
-        assert!(refused.contains("at most 16 MiB") && refused.contains("image (50 MiB)"));
+        assert!(refused.contains("is 16 MiB") && refused.contains("image (50 MiB)"));
     }
 }

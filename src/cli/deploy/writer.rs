@@ -46,7 +46,10 @@ pub(super) async fn release() {
     if let Some((store, lease)) = held
         && let Ok(Err(error)) = tokio::time::timeout(RELEASE, store.revoke(lease)).await
     {
-        tracing::debug!(%error, "the lock expires with its lease");
+        tracing::debug!(
+            %error,
+            "cannot release the deploy lock; it will be released when its lease expires"
+        );
     }
 }
 

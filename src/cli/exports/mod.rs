@@ -50,7 +50,7 @@ enum Verb {
         /// Show only exports of this kind
         #[arg(long)]
         kind: Option<String>,
-        /// Print one JSON document with the current exports and their fields
+        /// Print the current exports and their fields as one JSON document
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -109,7 +109,7 @@ enum Verb {
         #[command(flatten)]
         which: Which,
     },
-    /// Show or change the policy that restricts the exports of each host
+    /// Show or change the policy that limits what each host may export
     Policy(policy::Args),
 }
 

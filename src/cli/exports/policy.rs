@@ -51,7 +51,7 @@ enum Verb {
     /// Print the policy as YAML
     #[command(after_help = format!("Examples:\n  quorate exports policy show\n\n{EXIT_CODES}"))]
     Show(Ask),
-    /// Show which current exports a policy would deny, but do not set the policy
+    /// Show which of the current exports a policy would deny, without setting it
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Check(WithFile),
     /// Set the policy

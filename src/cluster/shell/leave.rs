@@ -89,18 +89,21 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "this host stays a member: it is the only voter, or too few voters are reachable \
-                 to remove it"
+                "this host stays a member: it is the only voter, or its removal needs more voters \
+                 than are reachable"
             );
         }
         LeaveReport::HandsOn => {
             tracing::info!(
-                "this host is the only voter and waits for a replacement before it leaves; to stop \
-                 waiting, send a second signal"
+                "this host is the only voter, so it leaves only after another host replaces it; \
+                 to stop waiting, send a second signal"
             );
         }
         LeaveReport::Unfinished => {
-            tracing::warn!("leaving the cluster is not finished; the next start completes it");
+            tracing::warn!(
+                "this host has not finished leaving the cluster; it will finish when the agent \
+                 starts again"
+            );
         }
         LeaveReport::Left => tracing::info!("left the cluster"),
     }
@@ -176,7 +179,7 @@ fn remember_others(agent: &Context, members: &[Member], own: u64) {
     if !urls.is_empty()
         && let Err(error) = agent.folder.remember_endpoints(&urls)
     {
-        tracing::warn!(%error, "the client URLs of the other members cannot be stored");
+        tracing::warn!(%error, "cannot save the client URLs of the other members");
     }
 }
 
@@ -265,7 +268,7 @@ async fn note_absence(agent: &Context) -> bool {
     let txn = writes::away(&agent.host, &record, *agent.signals.claim.borrow());
     let noted = agent.store.txn(txn).await.is_ok();
     if !noted {
-        tracing::debug!("the planned absence could not be announced");
+        tracing::debug!("cannot announce the planned downtime");
     }
     noted
 }
@@ -288,8 +291,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "the cluster has no leader until this host is back; before a longer absence, run \
-             `quorate cluster leave`"
+            "the cluster has no leader until this host is back; before stopping this host for \
+             a long time, run `quorate cluster leave`"
         );
     }
     false

@@ -140,7 +140,11 @@ async fn keep(agent: &Context, claim: NameClaim) {
             // so the lease may still exist.
             Err(error) => {
                 let silent = last.elapsed().as_secs();
-                tracing::debug!(%error, silent, "cannot refresh the lease of the host name");
+                tracing::debug!(
+                    %error,
+                    silent,
+                    "cannot renew the lease that reserves this host's name"
+                );
             }
         }
     }

@@ -224,8 +224,8 @@ mod tests {
             ("u", false, "--user needs --password-file"),
             ("p", false, "--password-file needs --user"),
             ("up", true, "--user needs --no-server"),
-            ("tT", true, "--token and --token-file exclude each other"),
-            ("ckat", true, "--cert-file and --token exclude each other"),
+            ("tT", true, "--token and --token-file cannot be used together"),
+            ("ckat", true, "--cert-file and --token cannot be used together"),
         ] {
             let said = said(letters, true, server);
             assert!(said.starts_with(want), "{letters}: {said}");

@@ -19,7 +19,7 @@ pub enum TlsError {
         missing: &'static str,
     },
     /// Two flags contradict each other.
-    #[error("{one} and {other} exclude each other")]
+    #[error("{one} and {other} cannot be used together")]
     Excludes {
         /// The first flag.
         one: &'static str,
@@ -66,8 +66,8 @@ pub enum TlsError {
     },
     /// The certificate from the cluster's CA has expired.
     #[error(
-        "the certificate {} of this host expired on {}; run `quorate cluster token` on a host of \
-         the cluster, and pass the token with --token",
+        "this host's certificate {} expired on {}; run `quorate cluster token` on a host in the \
+         cluster, and pass the token with --token",
         cert.display(),
         date_to_minute(*at)
     )]
@@ -93,7 +93,7 @@ pub enum TlsError {
     },
     /// Our certificate is not valid yet.
     #[error(
-        "the certificate {} is valid only from {}; check the clock of this host",
+        "the certificate {} is not valid until {}; check the clock of this host",
         cert.display(),
         date_to_minute(*at)
     )]
@@ -105,8 +105,8 @@ pub enum TlsError {
     },
     /// An untrusted CA issued our certificate.
     #[error(
-        "the certificate {} was not issued by a CA in {}; pass a certificate and a CA file that \
-         belong together",
+        "the certificate {} was not issued by any CA listed in {}; pass a certificate and a CA \
+         file that belong together",
         cert.display(),
         authority.display()
     )]
@@ -132,9 +132,9 @@ pub enum TlsError {
     },
     /// This host has no certificate.
     #[error(
-        "this host has no certificate for the cluster; run `quorate cluster token` on a host of \
-         the cluster and pass the token with --token, or pass --cert-file, --key-file and \
-         --trusted-ca-file"
+        "this host has no certificate for the cluster; either pass --token (run `quorate \
+         cluster token` on a host in the cluster to get one), or pass --cert-file, --key-file \
+         and --trusted-ca-file"
     )]
     NoCertificate,
     /// An untrusted CA issued the seed's certificate.
@@ -149,11 +149,11 @@ pub enum TlsError {
         trusted: String,
     },
     /// The seed's certificate has expired, or is not valid yet.
-    #[error("the certificate of {url} {when}; renew it there, or correct the clock of this host")]
+    #[error("the certificate of {url} {when}; renew it on that host, or correct this host's clock")]
     SeedOutOfTime {
         /// The seed.
         url: String,
-        /// `expired on …` or `is valid only from …`.
+        /// `expired on …` or `is not valid until …`.
         when: String,
     },
     /// The seed's certificate names another host.
@@ -180,8 +180,8 @@ pub enum TlsError {
     },
     /// The seed accepts only TLS.
     #[error(
-        "{url} accepts only TLS; use https://, and pass --token (see `quorate cluster token`), or \
-         --cert-file, --key-file and --trusted-ca-file"
+        "{url} accepts only TLS, so use https://; also pass either --token (see `quorate \
+         cluster token`) or all of --cert-file, --key-file and --trusted-ca-file"
     )]
     SeedSpeaksTls {
         /// The seed.
@@ -197,7 +197,9 @@ pub enum TlsError {
         url: String,
     },
     /// The seed rejects our certificate.
-    #[error("{url} rejects the certificate of this host ({alert}); that seed trusts another CA")]
+    #[error(
+        "{url} rejects the certificate of this host ({alert}); that seed trusts a different CA"
+    )]
     SeedRefusesOurs {
         /// The seed.
         url: String,

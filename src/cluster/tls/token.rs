@@ -184,11 +184,11 @@ pub enum JoinRefusal {
         deployer: bool,
     },
     /// The request has neither a token nor the certificate of its host.
-    #[error("the request has neither a token nor a valid certificate of its host")]
+    #[error("the request contains neither a token nor a valid certificate for the requesting host")]
     Stranger,
     /// The host is not a member, but requested a member certificate or the CA's key.
     #[error(
-        "the certificate of {host} is not that of a member; only members may request a member \
+        "{host} did not present a member's certificate; only members may request a member \
          certificate or the CA's key"
     )]
     NoMember {
@@ -212,8 +212,8 @@ pub enum JoinRefusal {
     },
     /// Another host has a certificate for the same key.
     #[error(
-        "another host has a certificate for this key; if the state directory is a copy, run \
-         `quorate state reset --new-identity`"
+        "another host already has a certificate with the same key; if this host's state \
+         directory is a copy, run `quorate state reset --new-identity`"
     )]
     KeyOfOther,
     /// An operator has decommissioned the host.

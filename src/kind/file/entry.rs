@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// file changed during the copy.
 #[derive(Debug, Error)]
 #[error(
-    "the source has more or fewer bytes than its reported size; if a program was writing to it, \
-     try again; if the kernel generates it, copy it with an `exec`"
+    "the source's actual size differs from its reported size; if a program was writing to \
+     the source, try again; if the kernel generates the source, use an `exec` to copy it"
 )]
 pub(in crate::kind) struct Unsteady;
 

@@ -239,12 +239,12 @@ pub(super) enum Problem {
     )]
     IsSpecial,
     #[error(
-        "is a directory that is not empty; to replace it with all its content, also add `recurse: \
-         true`"
+        "is a directory that is not empty; to replace it and delete everything in it, also add \
+         `recurse: true`"
     )]
     FullDirectory,
     #[error(
-        "is a directory that is not empty; to remove it with all its content, add `recurse: true`"
+        "is a directory that is not empty; to remove it and everything in it, add `recurse: true`"
     )]
     NotEmpty,
     #[error("is a directory that is not empty; end the path with a slash and add `recurse: true`")]

@@ -218,7 +218,9 @@ pub(super) async fn run(
 async fn drain(pumps: &mut JoinSet<()>) {
     let drained = timeout(DRAIN_LIMIT, async { while pumps.join_next().await.is_some() {} }).await;
     if drained.is_err() {
-        tracing::debug!("a command has exited, but a child process still has its output pipe");
+        tracing::debug!(
+            "a command has exited, but one of its child processes keeps the output pipe open"
+        );
         // Keep reading in the background. If the pipe were closed, a background process would be
         // killed by `SIGPIPE` at its next write.
         pumps.detach_all();
@@ -316,7 +318,7 @@ impl Running {
         self.group.signal(signal);
         let ended = timeout(TERM_GRACE, async {
             if let Err(error) = self.child.wait().await {
-                tracing::debug!("cannot wait for a stopping process: {error}");
+                tracing::debug!("cannot wait for a process to stop: {error}");
             }
             // While the group has a process, the kernel cannot reuse the group ID.
             while self.group.exists() {
@@ -328,7 +330,7 @@ impl Running {
             self.group.signal(Signal::SIGKILL);
         }
         if let Err(error) = self.wait().await {
-            tracing::debug!("cannot wait for a killed process: {error}");
+            tracing::debug!("cannot wait for a killed process to exit: {error}");
         }
     }
 }

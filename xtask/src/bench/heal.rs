@@ -104,7 +104,7 @@ fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
         fs::write(folder.join(END), "")?;
         match repairer.join() {
             Ok(ended) => ended.and(measured),
-            Err(_) => bail!("the repairing thread panicked"),
+            Err(_) => bail!("the thread that repairs the file panicked"),
         }
     })
 }

@@ -16,7 +16,7 @@ use crate::paths::{self, Exit};
 /// The options of `cargo xtask book build`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Build {
-    /// Fail unless the whole book has passed `book verify` on this commit, without uncommitted
+    /// Fail unless the whole book passed `book verify` on this commit and there were no uncommitted
     /// changes
     #[arg(long)]
     require_provenance: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Build {
     /// its recorded output.
     #[arg(long)]
     browser: bool,
-    /// Save four screenshots of each page in this directory; implies --browser
+    /// Take four screenshots of each page and save them in this directory; implies --browser
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
     /// Build the pages a second time, as `mdbook build` would, and fail if any file differs

@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches; this also updates the output behind
-        /// wildcards
+        /// Record all output again, even if it still matches; this also updates the parts that
+        /// wildcards match
         #[arg(long)]
         fresh: bool,
     },
@@ -69,8 +69,8 @@ enum Verb {
         /// Address to listen on
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
         addr: String,
-        /// After each edit, rerun the chapter from the first changed block. Output that matches the
-        /// chapter is recorded and shown in the browser
+        /// After each edit, rerun the chapter from the first changed block. If the output is what
+        /// the chapter expects, it is recorded and shown in the browser
         #[arg(long)]
         live: bool,
     },
@@ -80,9 +80,9 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// Run as an mdBook preprocessor on standard input and output
+    /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {
-        /// Pass `supports RENDERER` to exit with 0 if that mdBook renderer is supported
+        /// With `supports RENDERER`: exit with code 0 if that mdBook renderer is supported
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },
@@ -130,7 +130,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
 fn prose(pages: &[library::Page], program: &clap::Command) -> anyhow::Result<()> {
     let agent = checks::verbs::Verbs::of_completions(&runner::stage::completions()?);
     if agent.is_empty() {
-        anyhow::bail!("cannot read the completion script of the agent: unexpected format");
+        anyhow::bail!("quorate's completion script has an unexpected format");
     }
     let programs = checks::prose::Programs::new(checks::verbs::Verbs::of_command(program), agent);
     let wrong: Vec<problem::Problem> =

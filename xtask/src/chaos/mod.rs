@@ -88,7 +88,7 @@ pub(crate) struct Args {
     /// Print the schedules without running them
     #[arg(long)]
     plan: bool,
-    /// Skip schedules that the history file already lists for the same build
+    /// Skip schedules that have already run on this build, according to the history file
     #[arg(long)]
     resume: bool,
     /// Write a Markdown report of the faults and results to this file
@@ -309,7 +309,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let within = if args.tls { GIVEN_UP } else { TOKEN };
     let (exit, printed) = insist(cluster, &repair.collect::<Vec<_>>(), within).await?;
     if exit != 0 {
-        bail!("the repair failed with exit code {exit}: {printed}");
+        bail!("restoring the cluster after the faults failed with exit code {exit}: {printed}");
     }
     must(cluster, &["heal"]).await?;
     let healed = Instant::now();

@@ -44,7 +44,7 @@ pub(super) enum Kind {
     Leave,
     /// The network splits into two groups of nodes that cannot reach each other
     Cut,
-    /// Some nodes cannot send to the other nodes, but still receive
+    /// Some nodes can receive packets from the other nodes, but cannot send to them
     OneWay,
     /// Some packets to a node are lost
     Loss,

@@ -60,14 +60,14 @@ impl Global {
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Start a cluster or its missing nodes, and wait until the cluster is ready
+    /// Start a cluster, or only the nodes that are missing, and wait until the cluster is ready
     Up(Up),
     /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
     /// cluster
     Status(Status),
     /// Show the logs of the nodes, sorted by time
     Logs(Logs),
-    /// Run a command in a node; a command given as one argument is passed to `sh -c`
+    /// Run a command in a node; if the command is a single argument, it is passed to `sh -c`
     Exec(Exec),
     /// Open a shell in a node
     Shell {
@@ -120,10 +120,10 @@ pub(crate) enum Verb {
     },
     /// List clusters
     Ls,
-    /// Remove old images, and the clusters that killed commands left behind
+    /// Remove old images, and any clusters left behind by commands that were killed
     Gc {
-        /// Minimum age for removing a cluster whose creating command cannot be checked, such as a
-        /// command on another machine
+        /// Remove a cluster only at this age if the command that created it might still be running,
+        /// for example on another machine
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -132,13 +132,13 @@ pub(crate) enum Verb {
     },
     /// Print the JSON Schema of a command's --json output
     Schema {
-        /// The command whose schema to print [default: all commands]
+        /// Print the schema of this command [default: all commands]
         verb: Option<String>,
-        /// Do not print the schema; check the JSON on standard input against it
+        /// Check the JSON on standard input against the schema, instead of printing the schema
         #[arg(long, requires = "verb")]
         check: bool,
     },
-    /// Write Compose files for the preset clusters to compose/
+    /// Write a Compose file for each preset cluster into the directory compose/
     Compose {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
@@ -237,7 +237,8 @@ pub(crate) struct Up {
     /// Do not start agents in the nodes
     #[arg(long, conflicts_with_all = ["voters", "insecure"])]
     pub(crate) no_agents: bool,
-    /// Set up the nodes and initial files of examples/NAME, so that you can follow its README
+    /// Set up the nodes and initial files of examples/NAME, so that you can follow the example's
+    /// README
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
     pub(crate) example: Option<String>,
     /// Start agents without a graph file, then deploy this directory to them
@@ -286,7 +287,7 @@ pub(crate) struct Status {
     /// Keep updating the output until you press q or Ctrl-C
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Only show whether the nodes run, without their agents' status
+    /// Only show whether the nodes are running; omit the status of their agents
     #[arg(long, conflicts_with = "watch")]
     pub(crate) nodes_only: bool,
 }
@@ -302,7 +303,7 @@ pub(crate) struct Logs {
     /// Show only the logs of this node; may be repeated
     #[arg(long, value_name = "H")]
     pub(crate) node: Vec<String>,
-    /// Show only lines of at most this age, such as 30s or 2m
+    /// Show only lines that are no older than this, such as 30s or 2m
     #[arg(long, value_parser = humantime::parse_duration)]
     pub(crate) since: Option<Duration>,
     /// Show only lines that match this regular expression
@@ -370,7 +371,7 @@ pub(crate) enum CutVerb {
     Isolate(Isolate),
     /// Let each node reach its two neighbours only
     Ring(CutArgs),
-    /// Split the cluster into two halves, with one node that still reaches both
+    /// Split the cluster into two halves, but let one node reach both
     Bridge {
         /// The node that reaches both halves
         #[arg(value_name = "H")]
@@ -404,7 +405,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Add latency only to the traffic with these nodes
+        /// Add latency only between the node and these other nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]

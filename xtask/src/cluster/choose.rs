@@ -10,9 +10,10 @@ use crate::engine::Engine;
 /// The values of `--engine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Choice {
-    /// Keep the engine of an existing cluster; otherwise prefer containers to plain processes
+    /// Keep using the engine of an existing cluster; for a new one, use containers if possible,
+    /// otherwise plain processes
     Auto,
-    /// Docker, or Podman through its socket
+    /// Containers in Docker, or in Podman (through Podman's socket)
     Docker,
     /// Plain processes on loopback addresses of this machine, without containers
     Local,

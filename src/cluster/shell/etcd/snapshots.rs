@@ -66,7 +66,7 @@ fn spare_etcd(agent: &Context) {
     if !gone.is_empty() {
         let (folder, free) = (folder.display(), bytes(free));
         tracing::warn!(
-            "etcd has only {free} of free disk space; removed the snapshots {} from {folder}",
+            "only {free} of disk space is left for etcd; removed the snapshots {} from {folder}",
             gone.join(", ")
         );
     }
@@ -133,7 +133,7 @@ async fn has_room(agent: &Context, url: &str, folder: &Path) -> Result<(), Strin
     let missing = || free_bytes(folder).map_or(0, |free| needed.saturating_sub(free));
     let gone = make_room(folder, missing(), 1);
     if !gone.is_empty() {
-        tracing::warn!("removed the snapshots {} to save a newer one", gone.join(", "));
+        tracing::warn!("removed the snapshots {} to make room for a new one", gone.join(", "));
     }
     match missing() {
         0 => Ok(()),

@@ -331,9 +331,9 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
 
 fn tell(why: &str, follows: Follows) {
     match follows {
-        Follows::CreateAgain => tracing::warn!("{why}; creating the cluster again with new data"),
+        Follows::CreateAgain => tracing::warn!("{why}; creating the cluster again from scratch"),
         Follows::AskAgain => tracing::warn!("{why}; asking to join again"),
-        Follows::Volunteer => tracing::warn!("{why}; offering to run etcd again"),
+        Follows::Volunteer => tracing::warn!("{why}; offering to become a member again"),
         Follows::GiveUp => {
             tracing::error!("{why}; this host will offer to rejoin as a new member");
         }

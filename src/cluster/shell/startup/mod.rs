@@ -91,7 +91,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
     {
-        tracing::warn!("{why}; meanwhile, this host runs no etcd and acts as a client");
+        tracing::warn!("{why}; for now, this host acts as a client and does not run etcd");
         (server, listen) = (Server::Nowhere(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }

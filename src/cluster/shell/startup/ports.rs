@@ -232,27 +232,31 @@ mod tests {
             (
                 owner(Some("etcd")),
                 user("etcd"),
-                "port 2379 on 127.0.0.1 is taken by etcd (pid 401, system service etcd); free it \
-                 or choose another with --client-urls; Debian's etcd package starts this process: \
+                "port 2379 on 127.0.0.1 is taken by etcd (pid 401, system service etcd); free it, \
+                 or choose another port with --client-urls; Debian's etcd package starts this \
+                 process: \
                  run `systemctl disable --now etcd`",
             ),
             (
                 owner(None),
                 user("me"),
-                "port 2379 on 127.0.0.1 is taken by etcd (pid 401); free it or choose another with \
+                "port 2379 on 127.0.0.1 is taken by etcd (pid 401); free it, or choose another \
+                 port with \
                  --client-urls",
             ),
             (
                 None,
                 user("etcd"),
-                "port 2379 on 127.0.0.1 is taken by a process of the user etcd; free it or choose \
-                 another with --client-urls; Debian's etcd package starts this process: run \
+                "port 2379 on 127.0.0.1 is taken by a process of the user etcd; free it, or \
+                 choose another port with --client-urls; Debian's etcd package starts this \
+                 process: run \
                  `systemctl disable --now etcd`",
             ),
             (
                 None,
                 None,
-                "port 2379 on 127.0.0.1 is taken; free it or choose another with --client-urls",
+                "port 2379 on 127.0.0.1 is taken; free it, or choose another port with \
+                 --client-urls",
             ),
         ] {
             let refused = taken(at, CLIENT_FLAG, owner, user);

@@ -70,7 +70,11 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
         match TcpListener::bind(at).await {
             Ok(listener) => break listener,
             Err(why) => {
-                tracing::warn!(address = %at, error = %why, "cannot listen for new hosts");
+                tracing::warn!(
+                    address = %at,
+                    error = %why,
+                    "cannot listen for join requests from new hosts"
+                );
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -95,7 +99,7 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
             match timeout(PATIENCE, converse(agent, stream, from, refusals)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => tracing::debug!("join port: {why}"),
-                Err(_) => tracing::debug!("join port: a client took too long"),
+                Err(_) => tracing::debug!("a client on the join port timed out"),
             }
         });
         served.push((from, client));
@@ -124,7 +128,11 @@ impl Refusals {
         match count {
             ..REFUSALS => tracing::warn!(%from, "join request rejected: {refusal}"),
             REFUSALS => {
-                tracing::warn!("too many rejected join requests: not logging more this minute")
+                tracing::warn!(
+                    "too many join requests were rejected; further rejections are not logged for \
+                     up \
+                     to a minute"
+                )
             }
             _ => {}
         }

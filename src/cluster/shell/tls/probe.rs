@@ -86,7 +86,7 @@ pub(super) fn sentence(seed: &Url, error: &Error, trusted: &str) -> TlsError {
             }
             Fault::NotYet(at) => TlsError::SeedOutOfTime {
                 url,
-                when: format!("is valid only from {}", date_to_minute(at)),
+                when: format!("is not valid until {}", date_to_minute(at)),
             },
             Fault::Name(presented) => {
                 let (presented, host) = (presented.join(", "), seed.host.clone());

@@ -37,7 +37,7 @@ pub(super) async fn reload(tls: &Credentials) {
         tokio::time::sleep(Duration::from_secs(wait.max(1))).await;
         match read_files(&tls.plan, &[]) {
             Ok(Some(new)) if Some(&new) != tls.material().as_ref() => {
-                tracing::info!("new certificate of this host loaded");
+                tracing::info!("loaded this host's new certificate");
                 tls.take(new);
             }
             Ok(_) => {}
@@ -165,7 +165,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
-                tracing::warn!("cannot restrict peer connections to members: {why}");
+                tracing::warn!(
+                    "cannot enable the rule that only members may connect as peers: {why}"
+                );
             }
         }
     };

@@ -170,7 +170,7 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up]: \"../etc\" is not one path segment; not applied, rule r"]
+        ["XC04 file[up]: \"../etc\" is not a single file or directory name; not applied, rule r"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();

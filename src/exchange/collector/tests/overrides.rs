@@ -29,8 +29,8 @@ fn templates_make_name_and_path() {
 #[test]
 fn template_with_slash_in_path_segment_is_refused() {
     let found = with(VHOSTS, vec![vhost("../x"), vhost("good")]).run();
-    let wanted =
-        "XC04 file[web1-../x] from web1: \"../x\" is not one path segment; not applied, rule r";
+    let wanted = "XC04 file[web1-../x] from web1: \"../x\" is not a single file or directory \
+        name; not applied, rule r";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&found), ["file[web1-good]"]);
 }

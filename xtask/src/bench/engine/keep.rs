@@ -85,7 +85,7 @@ fn damage(target: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>>
         let started = Instant::now();
         machine_limit::damage(how, target, &name)?;
         if !watch.wait(started + LOST, || is_right(&target.join(&name), &content))? {
-            bail!("{name} was not restored within {LOST:?} after {how}");
+            bail!("{name} was not restored within {LOST:?} (kind of damage: {how})");
         }
         times.push(started.elapsed());
     }

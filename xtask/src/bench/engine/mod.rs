@@ -36,7 +36,8 @@ pub(super) struct Options {
     /// (reaction time while a resource is busy) and S9 (idle agent).
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
-    /// With `engine`: measure with each of these numbers of resources [default: 100,1000,10000]
+    /// With `engine`: numbers of resources; each number is measured separately [default:
+    /// 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
     /// With `engine`: run CFEngine, Puppet and Salt at every size, even if that takes minutes

@@ -54,7 +54,7 @@ impl Received {
             value = value.wrapping_add(1);
             let (text, given) = (format!("{value}\n"), give(&value.to_string())?);
             if !watch.wait(given + LOST, || is_right(&self.file, &text))? {
-                bail!("a value did not reach its file within {LOST:?}");
+                bail!("a sent value was not written to the receiving file within {LOST:?}");
             }
             times.push(given.elapsed());
         }

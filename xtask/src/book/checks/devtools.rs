@@ -178,7 +178,9 @@ impl Tab {
         self.messages.recv_timeout(PATIENCE).map_err(|_| {
             let log = std::fs::read_to_string(self.profile.path().join("log")).unwrap_or_default();
             let last = log.lines().last().unwrap_or("it printed nothing");
-            anyhow::anyhow!("no response from the browser for {what}: {last}")
+            anyhow::anyhow!(
+                "the browser did not respond to the request ({what}); last line of its log: {last}"
+            )
         })
     }
 }

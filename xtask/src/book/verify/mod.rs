@@ -53,7 +53,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) repeat: u32,
-    /// Do not skip chapters that are unchanged since they last passed
+    /// Also run chapters that have not changed since they last passed
     #[arg(long)]
     pub(crate) no_cache: bool,
     /// How many chapters to run at the same time

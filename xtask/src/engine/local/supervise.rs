@@ -76,7 +76,7 @@ fn start(node: &Node) -> anyhow::Result<Child> {
     let words: Vec<String> =
         made.spec.command.iter().map(|word| node.mapped(word, &programs)).collect();
     let Some((program, arguments)) = words.split_first() else {
-        anyhow::bail!("the node has no command");
+        anyhow::bail!("the node has no command to run");
     };
     let mut command = Command::new(program);
     scrub(&mut command);

@@ -24,7 +24,7 @@ pub(crate) enum Mode {
     Drop,
     /// Connections fail immediately: no route to host
     Reject,
-    /// The network cable is unplugged: not even this machine reaches the node
+    /// The network cable is unplugged: the node is unreachable, even from this machine
     Unplug,
 }
 
