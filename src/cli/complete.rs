@@ -34,7 +34,7 @@ enum What {
     Hosts,
     /// The exports, as KIND[NAME].
     Exports,
-    /// The numbers of deploys.
+    /// The deploy numbers.
     Deploys,
 }
 

@@ -231,7 +231,7 @@ impl SiteRequests {
             tracing::debug!(
                 %host,
                 %error,
-                "cannot remove the record of whether the decommissioned host has converged"
+                "cannot remove the convergence record"
             );
         }
     }
