@@ -64,7 +64,7 @@ impl Engine {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
             Backend::Local(_) => {
-                let text = "the node is a plain process and has no network of its own";
+                let text = "the node is a process on this machine and has no network of its own";
                 return Err(EngineError::other(text));
             }
         };

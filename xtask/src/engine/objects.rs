@@ -239,7 +239,7 @@ impl Engine {
     /// disconnected after a restart.
     pub(crate) async fn unplug(&self, id: &str, network: &str) -> Answer<()> {
         let Backend::Docker(docker) = &self.backend else {
-            let text = "the node is a plain process and has no network of its own";
+            let text = "the node is a process on this machine and has no network of its own";
             return Err(EngineError::other(text));
         };
         let request =
