@@ -25,22 +25,26 @@ const fn gauge(name: &'static str, help: &'static str) -> Metric {
 
 /// All metrics. New ones may be added, but names are never changed or removed.
 pub const TABLE: &[Metric] = &[
-    gauge("quorate_build_info", "Always 1; the label says which version runs."),
+    gauge("quorate_build_info", "Always 1; the label gives the version of the agent."),
     gauge("quorate_resources", "Resources of the running graph by kind and state."),
     Metric {
         name: "quorate_runs_total",
         kind: "counter",
-        help: "Runs that ended, by kind and result: unchanged, changed, would-change, failed.",
+        help: "Completed resource runs, by kind and result: unchanged, changed, would-change, \
+             failed.",
     },
     Metric { name: "quorate_run_seconds", kind: "histogram", help: "How long runs took, by kind." },
     gauge("quorate_graph_generation", "How many graphs the agent has applied since its start."),
     gauge("quorate_graph_start_time_seconds", "When the running graph was applied, in Unix time."),
-    gauge("quorate_graph_refused", "1 while the graph file has mistakes and an older graph runs."),
+    gauge(
+        "quorate_graph_refused",
+        "1 while the graph file has errors and the agent keeps applying the previous graph.",
+    ),
     gauge("quorate_converged", "1 when nothing is running or pending."),
     gauge("quorate_exports", "Resources that this host has published for other hosts."),
     gauge("quorate_collected", "Resources that this host collects from exports."),
     gauge("quorate_cluster_role", "Always 1; the label gives this host's role in the cluster."),
-    gauge("quorate_cluster_members", "Members of the cluster by role and whether they answer."),
+    gauge("quorate_cluster_members", "Cluster members, by role and reachability."),
     gauge("quorate_cluster_voters_wanted", "How many voters the cluster should have."),
     gauge("quorate_cluster_quorum", "1 when more than half of the voters follow one leader."),
 ];

@@ -165,8 +165,8 @@ const ALL: [Hostile; 21] = [
     },
     Hostile { name: "NUL bytes", make: |path| write(path, vec![0; 1 << 20]), said: "NUL byte" },
     Hostile { name: "names of a megabyte", make: long_names, said: "is not declared" },
-    Hostile { name: "a path of 2 MiB", make: long_path, said: "at most 4095 are possible" },
-    Hostile { name: "a ring of 20,000", make: long_ring, said: "wait for each other" },
+    Hostile { name: "a path of 2 MiB", make: long_path, said: "the limit is 4095" },
+    Hostile { name: "a ring of 20,000", make: long_ring, said: "dependency cycle" },
 ];
 
 fn put(site: &Site, hostile: &Hostile) {

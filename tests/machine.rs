@@ -119,7 +119,7 @@ fn truncated_file_heals_and_contested_file_is_reported() {
     agent.status_where(10, "the report of the conflict", |one| {
         times(one).is_some_and(|times| times >= 10)
     });
-    let reports = agent.log().matches("was changed back 10 times").count();
+    let reports = agent.log().matches("had to be corrected 10 times").count();
     assert_eq!(reports, 1, "{}", agent.log());
 }
 

@@ -493,11 +493,11 @@ fn log_start(settings: &Settings, state_dir: &Path) {
     let graph = match &settings.input {
         Input::Yaml(path) => path.display().to_string(),
         Input::Empty if settings.cluster.is_some() => {
-            "the deploys that are meant for it".to_owned()
+            "the deploys that target this host".to_owned()
         }
         Input::Empty => "an empty graph".to_owned(),
     };
-    tracing::info!("{} runs {graph}, state in {}", settings.host, state_dir.display());
+    tracing::info!("{} runs {graph}; state directory: {}", settings.host, state_dir.display());
     let stays = settings.converged.is_none_or(|one| !one.exit);
     if settings.cluster.is_none() && settings.named && stays {
         tracing::info!(

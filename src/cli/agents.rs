@@ -40,7 +40,7 @@ impl Which {
         }
         let mut folders = state_dirs(&around);
         match folders.len() {
-            0 => Err("found no state directory of an agent on this host; pass it with --prefix"
+            0 => Err("found no agent state directory on this host; pass its path with --prefix"
                 .to_owned()),
             1 => Ok(folders.remove(0)),
             n => {

@@ -60,11 +60,11 @@ enum Verb {
 
 #[derive(clap::Args)]
 #[command(
-    after_help = "If the store was emptied, restored or replaced, the agent keeps the exports that \
-it has collected. A collect rule also keeps its previous exports if more of them disappear at once \
-than its `max_drop` allows. `quorate status` reports both cases. Run this command to continue with \
-the exports that the store has now.\n\n\
-Exit codes: 0 done; 1 no agent answers; 2 invalid command line."
+    after_help = "If the store was emptied, restored or replaced, the agent keeps the exports \
+         that it has collected. A collect rule also keeps its previous exports if too many \
+         disappear at once (see `max_drop`). `quorate status` reports both cases. Run this \
+         command to continue with the exports that the store has now.\n\nExit codes: 0 done; 1 \
+         no agent answers; 2 invalid command line."
 )]
 struct AcceptArgs {
     /// Let this collect rule drop the exports that have disappeared, even if there are more than
@@ -150,7 +150,9 @@ fn accept(args: &AcceptArgs) -> ExitCode {
                     "store accepted; exports missing from it are no longer collected\n".to_owned()
                 }
                 (Some(rule), true) => {
-                    format!("rule {rule} accepted; missing exports are no longer collected\n")
+                    format!(
+                        "rule {rule} now drops the exports that have disappeared from the store\n"
+                    )
                 }
                 (None, false) => {
                     "nothing to accept: the agent already uses the current store\n".to_owned()
@@ -198,8 +200,8 @@ fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
         return explain_agent(which);
     }
     Err(Some(format!(
-        "the collect rules of {host} are in its own graph file; pass that file with --graph, or \
-         run this command on {host}"
+        "this agent does not know the collect rules of {host}; pass that host's graph file with \
+         --graph, or run this command on {host}"
     )))
 }
 

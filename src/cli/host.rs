@@ -20,11 +20,11 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-Only operators can set labels, so rules can safely select hosts by label. For example: \
+Only operators can set host labels, so rules can safely select hosts by label. For example: \
 `hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: {host_labels: ...}`, \
 `{{ me.labels.role }}`.
-The label quorate/vote controls which hosts can vote: a host with `no` loses its vote. Once any \
-host has `yes`, only hosts with `yes` get a vote.";
+The label quorate/vote controls which hosts can vote: a host with quorate/vote=no loses its \
+vote. If any host has quorate/vote=yes, only hosts with that label get a vote.";
 
 /// Arguments of `host`.
 #[derive(clap::Args)]

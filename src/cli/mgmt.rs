@@ -53,7 +53,7 @@ impl Args {
             ("--prometheus", self.prometheus, METRICS),
         ];
         let given = given.into_iter().filter(|(_, given, _)| *given);
-        given.map(|(flag, _, instead)| format!("{flag} is an option of mgmt: {instead}")).collect()
+        given.map(|(flag, _, instead)| format!("mgmt option {flag}: {instead}")).collect()
     }
 }
 

@@ -73,7 +73,7 @@ Exit codes:
   0    done
   1    invalid graph or configuration, or a runtime error
   2    invalid command line
-  3    rejected at start: state directory in use, host name taken, port in use
+  3    cannot start: the state directory, host name or port is already in use
   4    not finished in time
   5    converged with failed or blocked resources
   130, 137, 143  forced to stop";

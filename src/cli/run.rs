@@ -16,18 +16,16 @@ use crate::ident::HostName;
 /// semicolon.
 #[derive(clap::Args)]
 #[command(
-    after_help = "Without any of --seeds, --ideal-cluster-size, --client-urls and --server-urls, \
-the agent is not part of a cluster, and keeps its store in memory.\n\
-After TERM, the host stays a member of the cluster. After INT (ctrl-c), it leaves the cluster.\n\
-QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
---log-format json, lines logged while a resource runs have the fields `resource`, `kind` and \
-`run`.\n\n\
-Examples:\n  \
-quorate run yaml site.yaml\n  \
-quorate run --collect rules.yaml yaml site.yaml  add rules from a second file\n  \
-quorate run --log-format json yaml site.yaml 2> agent.log\n  \
-quorate run --prometheus-listen yaml site.yaml\n  \
-curl http://127.0.0.1:9233/metrics               read that agent's metrics"
+    after_help = "The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, \
+         --client-urls or --server-urls. Otherwise, it keeps its store in memory.\nIf you stop \
+         the agent with SIGTERM, the host stays a member of the cluster. With SIGINT (ctrl-c), \
+         the host leaves the cluster.\nQUORATE_LOG filters the log, for example `quorate=debug` \
+         or `warn,quorate::agent=trace`. With --log-format json, lines logged while a resource \
+         runs have the fields `resource`, `kind` and `run`.\n\nExamples:\n  quorate run yaml \
+         site.yaml\n  quorate run --collect rules.yaml yaml site.yaml  add rules from a second \
+         file\n  quorate run --log-format json yaml site.yaml 2> agent.log\n  quorate run \
+         --prometheus-listen yaml site.yaml\n  curl http://127.0.0.1:9233/metrics               \
+         read that agent's metrics"
 )]
 pub(super) struct Args {
     #[command(subcommand)]

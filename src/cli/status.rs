@@ -167,7 +167,12 @@ fn render(status: &Value) -> String {
     }
     for one in resources(status).filter(|one| one["changed_back"].is_number()) {
         let (id, times) = (text(one, "id"), &one["changed_back"]);
-        line("", format!("{id} was changed back {times} times in a row by something else"));
+        line(
+            "",
+            format!(
+                "{id} had to be corrected {times} times in a row: something else keeps changing it"
+            ),
+        );
     }
     for one in resources(status).filter(|one| one["state"] == "blocked") {
         let by: Vec<&str> =
@@ -185,7 +190,7 @@ fn render(status: &Value) -> String {
     }
     if is_degraded(status) {
         let what = match status["held"].as_u64().unwrap_or(0) {
-            0 => "the store was replaced or is older than before".to_owned(),
+            0 => "the store was replaced or went back to older data".to_owned(),
             1 => "1 export not applied or not published".to_owned(),
             n => format!("{n} exports not applied or not published"),
         };
@@ -293,7 +298,9 @@ mod tests {
             "host": "h1", "converged": false, "waits_for": ["a", "b", "c", "d", "e"],
             "resources": [{"id": "kv[k]", "state": "ok", "changed_back": 12}]}));
         assert!(
-            shown.contains("kv[k] was changed back 12 times in a row by something else"),
+            shown.contains(
+                "kv[k] had to be corrected 12 times in a row: something else keeps changing it"
+            ),
             "{shown}"
         );
         let end =

@@ -33,7 +33,7 @@ pub(super) fn run(folder: &Path, view: &View) -> ExitCode {
     match followed {
         Ok(StreamEnd::Interrupted) => ExitCode::SUCCESS,
         Ok(StreamEnd::AgentEnded) => {
-            tell("the agent has ended\n");
+            tell("the agent has stopped\n");
             ExitCode::from(super::EXIT_FAILED)
         }
         Ok(StreamEnd::Rejected(why)) => {
@@ -43,7 +43,7 @@ pub(super) fn run(folder: &Path, view: &View) -> ExitCode {
         // If the reader closes the pipe, end as after ctrl-c.
         Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(why) => {
-            super::print_error(format!("the agent in {}: {why}", folder.display()));
+            super::print_error(format!("cannot watch the agent in {}: {why}", folder.display()));
             ExitCode::from(super::EXIT_FAILED)
         }
     }

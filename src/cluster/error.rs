@@ -98,7 +98,7 @@ pub enum StartError {
     },
     /// The member's data are missing, and cannot be copied again because no other member answers.
     #[error(
-        "the etcd data of this member in {} {found}, and no other member answers; start the other \
+        "this member's etcd data in {} {found}, and no other member answers; start the other \
          members first",
         folder.display()
     )]
@@ -110,8 +110,8 @@ pub enum StartError {
     },
     /// The state directory is a copy of a directory that another agent uses.
     #[error(
-        "state directory {} is a copy of the one that {host} uses{at} (a cloned machine?); run \
-         `quorate state reset --new-identity`, then give this agent its own --hostname",
+        "state directory {} is a copy of the state directory of {host}{at} (a cloned machine?); \
+         run `quorate state reset --new-identity`, then give this agent its own --hostname",
         folder.display()
     )]
     FolderCopied {
@@ -202,7 +202,7 @@ pub enum StartError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The seed URL has a peer port instead of a client port.
-    #[error("{seed} is the peer port of {host}; pass --seeds {client}, its port for clients")]
+    #[error("{seed} is the peer port of {host}; use its client URL: --seeds {client}")]
     PeerPort {
         /// The seed as given.
         seed: String,
@@ -238,7 +238,10 @@ pub enum StartError {
         ours: String,
     },
     /// etcd cannot listen on a name that does not resolve.
-    #[error("{name} does not resolve on this host; etcd needs an address to listen on")]
+    #[error(
+        "etcd cannot listen on {name}: the name does not resolve on this host; use an IP \
+         address, or add the name to DNS or /etc/hosts"
+    )]
     Unresolved {
         /// The name.
         name: String,

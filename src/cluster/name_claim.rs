@@ -79,8 +79,9 @@ mod tests {
         let url = ["http://10.0.0.7:2379"];
         let copied = |at: &str| {
             format!(
-                "state directory /s is a copy of the one that h2 uses{at} (a cloned machine?); \
-                 run `quorate state reset --new-identity`, then give this agent its own --hostname"
+                "state directory /s is a copy of the state directory of h2{at} (a cloned \
+                 machine?); run `quorate state reset --new-identity`, then give this agent its \
+                 own --hostname"
             )
         };
         let taken = |who: &str| {

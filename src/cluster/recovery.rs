@@ -79,7 +79,7 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     let own = &found.own;
     if let Some(named) = found.named.as_ref().filter(|named| **named != own.host) {
         return Err(format!(
-            "run this command on {named}, since --from must name the local host, which is {}",
+            "--from names {named}, but this host is {}; run this command on {named}",
             own.host
         ));
     }
@@ -89,8 +89,8 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     let (reached, needed) = (hosts.len(), quorum(found.voters));
     if reached >= needed {
         return Err(format!(
-            "a quorum is possible: {reached} of {} can be reached ({}), and {needed} are needed; \
-             start their agents, and the cluster continues without data loss",
+            "recovery is not needed: {reached} of {} can be reached ({}), and a quorum needs \
+             {needed}; start their agents to continue without data loss",
             counted(found.voters, "voter"),
             hosts.join(", ")
         ));
@@ -108,8 +108,9 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
             "cannot tell which host has the newest data: {} answers, but does not report its raft \
-             term and index; {} is {}; run this command on the other host to see its values, then \
-             recover on the host with the higher values and pass its name to --from",
+             term and index ({} is {}); run this command on the other host to see its term and \
+             index; then recover on the host with the higher values, with --from set to that \
+             host",
             mute.host,
             own.host,
             place(own)
@@ -144,8 +145,8 @@ pub fn sentence(found: &Survey, copy: &str) -> String {
         false => "a learner".to_owned(),
     };
     format!(
-        "recovered from {}, {was}, {}; the last writes before the outage may be missing; the old \
-         data is in {copy}",
+        "recovered the cluster from the data of {} ({was}) {}; the last writes before the outage \
+         may be missing; the old data is in {copy}",
         own.host,
         place(own)
     )
@@ -193,7 +194,7 @@ mod tests {
             }
         }
         let said = judge(&found(3, &[(4, 50)])).unwrap_err();
-        assert!(said.starts_with("a quorum is possible: 2 of 3 voters can be reached (h1, h2)"));
+        assert!(said.starts_with("recovery is not needed: 2 of 3 voters can be reached (h1, h2)"));
     }
 
     #[test]
@@ -221,13 +222,16 @@ mod tests {
         let quorum = Survey { named: Some("h1".into()), ..follower(&[(4, 50), (4, 50)]) };
         assert!(judge(&quorum).is_err_and(|why| why.contains("2 of 3 voters can be reached (h2")));
         let said = sentence(&follower(&[]), "/copy");
-        assert!(said.starts_with("recovered from h1, a learner, at"), "{said}");
+        assert!(
+            said.starts_with("recovered the cluster from the data of h1 (a learner) at"),
+            "{said}"
+        );
     }
 
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("h1 is at term 4 and index 100; run this command on"), "{said}");
+        assert!(said.contains("h1 is at term 4 and index 100); run this command on"), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));
     }

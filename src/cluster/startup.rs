@@ -45,7 +45,11 @@ pub enum DataOwner {
 impl DataOwner {
     /// Describes the state of the data, for a sentence that begins with "the data".
     pub fn found_instead(self) -> &'static str {
-        if self == DataOwner::Foreign { "were replaced by foreign data" } else { "are gone" }
+        if self == DataOwner::Foreign {
+            "was replaced by another member's data"
+        } else {
+            "is missing"
+        }
     }
 }
 

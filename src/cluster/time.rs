@@ -54,7 +54,8 @@ pub fn parse_span(text: &str) -> Result<u64, String> {
         digits.parse().map_err(|_| "expected a number and a unit, as in 90s, 30m or 2h")?;
     match count.checked_mul(unit) {
         Some(seconds) if seconds <= 7 * DAY => Ok(seconds),
-        _ => Err("the maximum is one week; remove a host that is away for longer".to_owned()),
+        _ => Err("the maximum is one week; for a longer absence, remove the host from the cluster"
+            .to_owned()),
     }
 }
 

@@ -134,7 +134,7 @@ impl HostState {
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
             HostState::Converged(None) if newest.is_some() => {
-                "converged; no deploy is meant for it".to_owned()
+                "converged; no deploy targets this host".to_owned()
             }
             HostState::Converged(Some(id)) if newest != Some(*id) => {
                 format!("converged on deploy {id}")
@@ -149,7 +149,7 @@ impl HostState {
                 };
                 let what = counted(*count, "resource");
                 let more = if *count > names.len() { " or blocked" } else { "" };
-                format!("{what} failed{more}{named}; run `quorate status` there")
+                format!("{what} failed{more}{named}; run `quorate status` on that host")
             }
             HostState::Rejected { why, keeps } => {
                 let keeps = match keeps {
@@ -159,8 +159,8 @@ impl HostState {
                 format!("rejected, {keeps}: {}", shown_up_to(why, WHY_MAX))
             }
             HostState::Kept(id) => format!(
-                "keeps deploy {id}, which the store has lost; deploy again, or run `quorate \
-                 collect accept --store` on the host to give up that deploy"
+                "still runs deploy {id}, which is no longer in the store; deploy again, or run \
+                 `quorate collect accept --store` on the host to discard that deploy"
             ),
             HostState::Silent => {
                 "has not reported anything; its agent has just started, or runs with --noop"
@@ -168,7 +168,7 @@ impl HostState {
             }
             HostState::Offline => "offline".to_owned(),
             HostState::WentOffline => "went offline during the deploy".to_owned(),
-            HostState::OwnFile => "runs its own file".to_owned(),
+            HostState::OwnFile => "runs its own graph file".to_owned(),
             HostState::TooOld => "needs a newer quorate to run deploys".to_owned(),
         }
     }
@@ -272,15 +272,15 @@ mod tests {
             (
                 true,
                 Some(DeployStatus { failed, failures: 1, ..runs(2) }),
-                "1 resource failed: file[/a]; run `quorate status` there",
+                "1 resource failed: file[/a]; run `quorate status` on that host",
             ),
             (
                 true,
                 Some(runs(3)),
-                "keeps deploy 3, which the store has lost; deploy again, or run `quorate collect \
-                 accept --store` on the host to give up that deploy",
+                "still runs deploy 3, which is no longer in the store; deploy again, or run \
+                 `quorate collect accept --store` on the host to discard that deploy",
             ),
-            (true, Some(DeployStatus::default()), "runs its own file"),
+            (true, Some(DeployStatus::default()), "runs its own graph file"),
             (true, None, "needs a newer quorate to run deploys"),
         ] {
             let state = HostState::of(&h1, &known(online, deploy), &two);

@@ -90,7 +90,9 @@ fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<
     let refuse = |why: &str| Err(format!("XC07 {} from {from}: {why}; not applied", one.id));
     if let Some(present) = graph.vertices.get(&one.id) {
         return match present.origin {
-            Origin::Local => Err(format!("XC02 {}: local resource wins over {from}", one.id)),
+            Origin::Local => {
+                Err(format!("XC02 {}: the local resource overrides the export from {from}", one.id))
+            }
             Origin::Collected { .. } => refuse("it was already collected"),
         };
     }

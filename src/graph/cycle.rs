@@ -55,18 +55,18 @@ fn tangle(graph: &Edges<'_>, members: &[NodeIndex]) -> Option<Diagnostic> {
     }
     let mut path: Vec<String> = ring.iter().map(|node| graph[*node].to_string()).collect();
     path.push(graph[start].to_string());
-    let mut message = format!("these resources wait for each other: {}", path.join(" -> "));
+    let mut message = format!("dependency cycle: {}", path.join(" -> "));
     let in_ring: BTreeSet<NodeIndex> = ring.into_iter().collect();
     let mut others: Vec<String> =
         inside.difference(&in_ring).map(|node| graph[*node].to_string()).collect();
     if !others.is_empty() {
         others.sort();
-        message.push_str(&format!("; also in such a cycle: {}", others.join(", ")));
+        message.push_str(&format!("; other resources in connected cycles: {}", others.join(", ")));
     }
     steps.sort_by_key(|edge| edge.from_span);
     let (last, first) = steps.split_last()?;
     let mut found = Diagnostic::error(last.from_span, message)
-        .with_help("remove one of these edges; no resource of a cycle could ever start");
+        .with_help("remove one of these edges; resources in a cycle can never start");
     for edge in first.iter().take(SHOWN_EDGES) {
         found = found.with_related(edge.from_span, format!("{} -> {}", edge.from, edge.to));
     }

@@ -116,7 +116,7 @@ fn replaced(value: &Value, path_of: PathOf<'_>) -> Result<Value, String> {
 fn inside(path: &str) -> Result<String, String> {
     let clean = kind::file::clean(path);
     if clean == ".." || clean.starts_with("../") {
-        return Err(format!("{path} leads out of the directory of the graph file"));
+        return Err(format!("{path} is outside the graph file's directory"));
     }
     Ok(if path.ends_with('/') { clean + "/" } else { clean })
 }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn relative_path_that_leads_nowhere_is_a_mistake() {
         for (resources, wanted) in [
-            ("  file:\n  - name: /a\n    source: ../a\n", "leads out of the directory"),
+            ("  file:\n  - name: /a\n    source: ../a\n", "is outside the graph file's directory"),
             ("  file:\n  - name: /a\n    source: missing\n", "missing does not exist"),
             (
                 "  file:\n  - name: /a\n    source: a\n    export: true\n",

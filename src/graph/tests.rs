@@ -150,7 +150,7 @@ fn a_collected_resource_never_refuses_the_graph() {
     let expected = [
         "XC07 thing[bad one] from h2: is bad; is bad; not applied",
         "XC12 alien[x] from h2: unknown kind; not applied",
-        "XC02 thing[a]: local resource wins over h2",
+        "XC02 thing[a]: the local resource overrides the export from h2",
         "XC07 thing[fine] from h2: it was already collected; not applied",
     ];
     assert_eq!(compiled.messages, expected);
@@ -340,7 +340,7 @@ proptest! {
                 other != at && path(&edges, at, other) && path(&edges, other, at)
             });
             let label = format!("thing[{name}]");
-            let rings = found.iter().filter(|one| one.message.starts_with("these"));
+            let rings = found.iter().filter(|one| one.message.starts_with("dependency cycle"));
             let mut words = rings.flat_map(|one| one.message.split([' ', ';', ',']));
             let named = words.any(|word| word == label);
             prop_assert_eq!(named, member, "{} in {:?}", label, found);

@@ -234,7 +234,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| format!("the file task ended early: {error}"))?
+    done.map_err(|error| format!("internal error while accessing the file: {error}"))?
 }
 
 /// The file in which a resource stores data that must survive a restart. The file name is a digest

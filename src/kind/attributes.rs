@@ -74,8 +74,8 @@ fn is_carried(name: &[u8]) -> bool {
 fn refusal(name: &OsStr, error: io::Error) -> io::Error {
     let name = name.display();
     io::Error::other(format!(
-        "its attribute {name} cannot be copied ({}); run the agent as root, or remove the \
-         attribute with `setfattr -x {name} FILE`",
+        "its extended attribute {name} cannot be copied ({}); run the agent as root, or remove \
+         the attribute with `setfattr -x {name} FILE`",
         super::atomic_write::reason(&error)
     ))
 }
@@ -151,6 +151,6 @@ pub(super) mod tests {
         assert!(get(&new, access).is_some());
         assert_eq!(fs::metadata(&new).unwrap().mode() & 0o7777, 0o600, "the file is still private");
         let refused = refusal(OsStr::new("user.x"), Errno::EPERM.into()).to_string();
-        assert!(refused.starts_with("its attribute user.x cannot be copied"), "{refused}");
+        assert!(refused.starts_with("its extended attribute user.x cannot be copied"), "{refused}");
     }
 }

@@ -20,7 +20,7 @@ const PATH_BYTES_MAX: usize = 4095;
 pub(super) fn too_long(path: &str) -> Option<String> {
     let bytes = path.len();
     (bytes > PATH_BYTES_MAX)
-        .then(|| format!("the path has {bytes} bytes; at most {PATH_BYTES_MAX} are possible"))
+        .then(|| format!("the path has {bytes} bytes; the limit is {PATH_BYTES_MAX}"))
 }
 
 /// The text of a field. Empty text counts as absent, as in mgmt. Do not use this function for
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
             return Some(number);
         }
         let (least, most) = (range.start(), range.end());
-        let message = format!("`{name}` is {number}; it has to be {least} to {most}{what}");
+        let message = format!("`{name}` is {number}; it must be between {least} and {most}{what}");
         self.refuse(name, message, "write a whole number in this range");
         None
     }
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
         } else if !name.starts_with('/') || name.contains('\0') {
             let message = format!("the path `{name}` is not absolute");
             let help =
-                format!("give a path that starts with a slash, with `{field}` or as the name");
+                format!("set `{field}` or the resource name to a path that starts with a slash");
             self.refuse(field, message, &help);
         }
         PathBuf::from(clean(name))

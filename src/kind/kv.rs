@@ -35,12 +35,12 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "skiplessthan",
         ty: FieldType::Bool,
-        doc: "keep a stored value that is greater than or equal to `value`",
+        doc: "do not overwrite the stored value if it is greater than or equal to `value`",
     },
     FieldDef {
         name: "skipcmpstyle",
         ty: FieldType::Int,
-        doc: "how `skiplessthan` compares: 0 as whole numbers, 1 as text",
+        doc: "how `skiplessthan` compares values: as whole numbers (0) or as text (1)",
     },
 ];
 
@@ -123,12 +123,12 @@ fn check_skip(value: Option<&str>, reader: &mut Reader) -> Skip {
     }
     match value {
         None => {
-            let message = "`skiplessthan` without `value` compares nothing".to_owned();
+            let message = "`skiplessthan` needs a `value` to compare".to_owned();
             reader.refuse("value", message, "add `value`, or remove `skiplessthan`");
         }
         Some(value) if style == Skip::AsNumber && number(value).is_none() => {
             let message = format!("`value` is `{value}`, which `skiplessthan` cannot compare");
-            let help = "write a whole number, or `skipcmpstyle: 1` to compare as text";
+            let help = "write a whole number, or set `skipcmpstyle: 1` to compare as text";
             reader.refuse("value", message, help);
         }
         Some(_) => {}

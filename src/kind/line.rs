@@ -223,7 +223,10 @@ fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcom
         }
     }
     let path = at.path.display();
-    Err(format!("{path} was changed {TRIES} times in this run; check which programs write it"))
+    Err(format!(
+        "another program changed {path} {TRIES} times during this run; check which \
+         programs write to it"
+    ))
 }
 
 #[async_trait]

@@ -7,19 +7,19 @@ use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 /// Advice for a file that another program keeps changing.
 pub(super) const OTHER_WRITER: &str =
-    "another program writes it, too; `auditctl -w PATH -p wa` shows which program";
+    "another program also writes to this file; `auditctl -w PATH -p wa` shows which program";
 
 /// Advice to append to the system's error text. Empty if there is no advice for this error.
 pub(super) fn remedy(path: &Path, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::PermissionDenied => {
             let fixed = [Some(path), path.parent()].into_iter().flatten().find_map(fixed);
-            fixed.unwrap_or_else(|| "; run the agent as a user with this permission".to_owned())
+            fixed.unwrap_or_else(|| "; run the agent as a user who has access".to_owned())
         }
         ErrorKind::ResourceBusy if has(path, StatxAttributes::MOUNT_ROOT) => {
             "; it is a mount point: unmount it, or remove the resource".to_owned()
         }
-        ErrorKind::ReadOnlyFilesystem => "; mount the file system writable".to_owned(),
+        ErrorKind::ReadOnlyFilesystem => "; remount the file system read-write".to_owned(),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "; free some disk space".to_owned(),
         _ => String::new(),
     }
@@ -48,10 +48,7 @@ mod tests {
     fn unconfirmed_obstacle_is_not_reported() {
         let dir = tempfile::tempdir().unwrap();
         let remedy = |kind| remedy(&dir.path().join("f"), &io::Error::from(kind));
-        assert_eq!(
-            remedy(ErrorKind::PermissionDenied),
-            "; run the agent as a user with this permission"
-        );
+        assert_eq!(remedy(ErrorKind::PermissionDenied), "; run the agent as a user who has access");
         assert_eq!(remedy(ErrorKind::ResourceBusy), "");
         let busy = super::remedy(Path::new("/proc"), &ErrorKind::ResourceBusy.into());
         assert!(busy.contains("mount point"), "{busy}");

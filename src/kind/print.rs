@@ -71,7 +71,7 @@ impl Resource for Print {
             out.write_all(line.as_bytes()).and_then(|()| out.flush())
         })
         .await
-        .map_err(|error| format!("the printing task ended early: {error}"))?
+        .map_err(|error| format!("internal error while printing: {error}"))?
         .map_err(|error| {
             format!("cannot write to standard output: {error}; check where the agent's output goes")
         })?;

@@ -33,7 +33,7 @@ use crate::spec::Fields;
 const TIME: u64 = 1;
 
 /// The error for a device, socket or pipe among the inputs.
-const NO_ENTRY: &str = "it is neither a file nor a directory nor a link; move it out of `inputs`";
+const NO_ENTRY: &str = "it is not a regular file, directory or link; move it out of `inputs`";
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {
@@ -102,7 +102,8 @@ fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<O
             let message = format!("`inputs` lists `{shown}`, which is the archive itself");
             reader.refuse("inputs", message, "remove it from the list");
         } else if inputs.contains_key(&name) {
-            let message = format!("two `inputs` have the name `{}`", name.display());
+            let message =
+                format!("two paths in `inputs` have the same base name `{}`", name.display());
             reader.refuse(
                 "inputs",
                 message,
@@ -342,7 +343,7 @@ mod tests {
         fs::remove_file(&input).unwrap();
         nix::unistd::mkfifo(&input, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let error = tar.run(&cx).await.unwrap_err();
-        assert!(error.contains("neither a file nor a directory"), "{error}");
+        assert!(error.contains("not a regular file, directory or link"), "{error}");
         assert_eq!(fs::read(&archive).unwrap(), old);
     }
 

@@ -15,7 +15,7 @@ use crate::ident::ResourceId;
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
-         an initial `{field}`"
+         `{field}` to an initial value"
     );
     Arc::new(Unfilled { why })
 }

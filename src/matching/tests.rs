@@ -204,7 +204,7 @@ fn operators_take_texts_and_numbers_and_no_lists() {
         ("host < 1", Err("cannot use this operator with a string and a number")),
         ("fields.list == fields.list", Err("expected text or a number, found a list")),
         ("labels ~ '' == ''", Err("expected text or a number, found a map")),
-        ("1 // 0 == 1", Err("a number is too large, or divided by zero")),
+        ("1 // 0 == 1", Err("integer overflow or division by zero")),
     ] {
         assert_eq!(truth(source), wanted.map_err(str::to_owned), "{source}");
     }

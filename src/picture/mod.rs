@@ -179,7 +179,9 @@ impl Node {
         }
         match (self.standing, self.exported) {
             (Standing::Hidden, _) => remarks.push("exported, not applied here".to_owned()),
-            (Standing::Awaited, _) => remarks.push("not collected yet".to_owned()),
+            (Standing::Awaited, _) => {
+                remarks.push("not on this host, or not collected yet".to_owned())
+            }
             (_, true) => remarks.push("exported".to_owned()),
             _ => {}
         }

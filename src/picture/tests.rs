@@ -80,7 +80,11 @@ fn an_edge_to_what_is_not_collected_yet_is_shown() {
         "graph: g\nresources:\n  noop:\n  - name: n\ncollect:\n- {kind: kv}\n\
          edges:\n- {from: {kind: kv, name: k}, to: {kind: noop, name: n}}\n",
     );
-    assert!(text(&picture).contains("kv[k]    not collected yet"), "{}", text(&picture));
+    assert!(
+        text(&picture).contains("kv[k]    not on this host, or not collected yet"),
+        "{}",
+        text(&picture)
+    );
     assert_eq!(picture.edges.len(), 1);
 }
 

@@ -30,7 +30,7 @@ impl Findings {
         if self.found.len() < FOUND_MAX {
             if let Some(named) = syntax_errors::named(&diagnostic.message) {
                 diagnostic.message = syntax_errors::shown(&diagnostic.message);
-                let there = format!("there is {named} in it");
+                let there = format!("the text contains {named}");
                 diagnostic.help = Some(match diagnostic.help.take() {
                     Some(help) => format!("{} {}", syntax_errors::shown(&help), capital(&there)),
                     None => there,

@@ -112,7 +112,11 @@ fn leave_is_rejected_if_it_would_end_the_quorum() {
     let hosts = hosts(1, 1);
     let said = hosts[0].cluster(&["leave"]);
     assert_eq!(said.code, 3, "{}", said.all());
-    assert!(said.err.contains("h1 is the only voter and has the data"), "{}", said.err);
+    assert!(
+        said.err.contains("h1 is the only voter, so removing it would lose the data"),
+        "{}",
+        said.err
+    );
     let said = hosts[0].cluster(&["leave", "h7"]);
     assert_eq!(said.code, 3, "{}", said.all());
     assert_eq!(said.err, "error: no host is named h7; known hosts: h1\n");

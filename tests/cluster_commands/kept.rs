@@ -49,7 +49,12 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
     println!("recovered after {:?}: {}", started.elapsed(), said.all());
     assert_eq!(said.code, 0, "{}", said.all());
-    assert!(said.out.starts_with("recovered from h1, one of 3 voters, at term "), "{}", said.out);
+    assert!(
+        said.out
+            .starts_with("recovered the cluster from the data of h1 (one of 3 voters) at term "),
+        "{}",
+        said.out
+    );
     assert!(said.out.contains("may be missing"), "{}", said.out);
     // The command returns only after the cluster accepts writes, so the quorum must exist now.
     let report = hosts[0].cluster(&["status", "--json"]).json();

@@ -7,7 +7,7 @@ use super::hosts::{Host, hosts, of, up};
 #[test]
 fn status_is_equal_on_all_hosts_and_explains_the_spare() {
     let hosts = hosts(4, 3);
-    let why = "spare, the cluster has its 3 voters";
+    let why = "stays a spare: the cluster already has 3 voters";
     for host in &hosts {
         let report = host.until("the reason", |report| {
             let waiting = report["cluster"]["hosts"].as_array().and_then(|all| {
@@ -28,7 +28,7 @@ fn status_is_equal_on_all_hosts_and_explains_the_spare() {
         assert_eq!(said.code, 0, "{}", said.all());
         assert!(said.out.contains("\nnext       nothing\n"), "{}", said.out);
         assert!(
-            said.out.contains("3 of 3 up, quorum 2, desired 3, possible now 3"),
+            said.out.contains("3 of 3 up, quorum 2, desired 3, possible with the current hosts 3"),
             "{}",
             said.out
         );

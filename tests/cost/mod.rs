@@ -191,6 +191,6 @@ fn durable_agent_never_converges_on_failing_disk() {
     let output = traced(&two_folders(2), &fails, "trace", &["--durable"]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("may be lost after a power failure: "), "{said}");
+    assert!(said.contains("a power failure could lose changes"), "{said}");
     assert!(!said.contains(" converged\n"), "{said}");
 }

@@ -85,7 +85,7 @@ fn simultaneous_deploys_get_consecutive_numbers() {
     assert!(stored(42) && stored(43), "{first}{second}");
     let [first, second] = both(c, d, &["--after", "43"]);
     first.exits(0).says("deploy 44  stored");
-    second.exits(1).says("deploy 44 by ").says(" is the newest one, not deploy 43");
+    second.exits(1).says("deploy 44 by ").says(" , but --after expects deploy 43");
     assert_eq!(cluster.stored()[0], [41, 42, 43, 44]);
 }
 
@@ -104,7 +104,7 @@ fn rollback_after_partial_deploy_changes_only_that_part() {
     cluster.all_have("motd", "one");
     assert_eq!(others(), before, "they had nothing to do");
     let (said, written) = cluster.written_during(|| cluster.deploy(&[]));
-    said.exits(1).says("was rolled back as deploy 2").says("--again");
+    said.exits(1).says("has the same content as deploy 2").says("--again");
     assert_eq!(written, Vec::<String>::new());
     cluster.deploy(&["--again"]).exits(0).says("deploy 3  stored");
     cluster.all_have("motd", "two");
@@ -154,7 +154,8 @@ fn entry_for_no_host_causes_a_warning() {
     let cluster = Cluster::before_second_deploy();
     assert!(!cluster.ask(&["plan", "site"]).exits(0).err.contains("warning"));
     cluster.also_runs(&[("h8", "true"), ("h9", "true")]);
-    let warning = "warning: site.yaml:8: `hosts` of exec[h8] and of 1 other resource selects no";
+    let warning = "warning: site.yaml:8: no host matches the `hosts` setting of exec[h8] and of 1 \
+         other resource";
     cluster.ask(&["plan", "site"]).exits(0).says(warning);
     cluster.deploy(&[]).exits(0).says(warning);
 }

@@ -42,8 +42,8 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
     }
 }
 
-/// Starts a cluster in which `h3` runs its own file and exports `a`. `h2` collects `a` with a local
-/// rule.
+/// Starts a cluster in which `h3` runs its own graph file and exports `a`. `h2` collects `a` with a
+/// local rule.
 fn collecting() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2", "h3"]);
     cluster.manages(&["motd"]);
@@ -59,7 +59,7 @@ fn collecting() -> Cluster {
     cluster.until("all are known", |states| {
         states.len() == 3 && states["h2"] == "converged" && states["h3"] == "own-file"
     });
-    cluster.deploy(&[]).exits(0).says("h3        runs its own file");
+    cluster.deploy(&[]).exits(0).says("h3        runs its own graph file");
     cluster.gets("h2", "a", "a");
     cluster
 }

@@ -37,7 +37,7 @@ fn returned_host_rejects_the_deploy_until_it_is_repeated() {
     cluster.start(&["h1", "h2"]);
     cluster.agent("h2").until(LONG, |status| status["deploy"]["id"] == 1);
     cluster.until("h2 rejects", |states| states.get("h2").is_some_and(|it| it == "rejected"));
-    cluster.deploy(&["--on", "h2"]).exits(6).says("lost its cluster").says("--again");
+    cluster.deploy(&["--on", "h2"]).exits(6).says("lost contact with the cluster").says("--again");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
     cluster.deploy(&["--on", "h2", "--again"]).exits(0).says("deploy 3  stored");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));

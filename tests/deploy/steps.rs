@@ -93,7 +93,7 @@ fn paused_steps_do_not_continue_past_an_offline_host() {
     cluster
         .deploy(&["--steps", "2,all"])
         .exits(1)
-        .says("h2 has received this deploy and is offline");
+        .says("h2 got this deploy in an earlier step and is now offline");
     assert_eq!(cluster.file("h3", "motd").as_deref(), Some("one"));
 }
 

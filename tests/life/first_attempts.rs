@@ -186,7 +186,7 @@ fn wrong_commands_suggest_working_ones() {
             format!("run --hostname h2 --seeds {} {own} empty", seed.peer_url()),
             3,
             format!(
-                "error: {} is the peer port of h1; pass --seeds {}, its port for clients",
+                "error: {} is the peer port of h1; use its client URL: --seeds {}",
                 seed.peer_url(),
                 seed.client_url()
             ),

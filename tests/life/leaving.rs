@@ -125,7 +125,7 @@ fn learner_recovers_cluster_after_only_voter_is_lost() {
     );
     assert_eq!(waited["cluster"]["quorum"], false);
     let said = quorate(&hosts[1], &["cluster", "recover", "--lost-quorum"]);
-    assert!(said.contains("recovered from h2, a learner"), "{said}");
+    assert!(said.contains("recovered the cluster from the data of h2 (a learner)"), "{said}");
     agents[1]
         .until(LONG, |status| status["role"] == "voter" && status["cluster"]["quorum"] == true);
     let store = EtcdStore::new(Endpoints::new(vec![hosts[1].client_url()], None, true));

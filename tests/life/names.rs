@@ -115,7 +115,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     }
     copy.name = "h2".into();
     let sentence = format!(
-        "state directory {} is a copy of the one that h2 uses at {} (a cloned machine?); run \
+        "state directory {} is a copy of the state directory of h2 at {} (a cloned machine?); run \
          `quorate state reset --new-identity`, then give this agent its own --hostname",
         copy.state().canonicalize().unwrap().display(),
         host.client_url()
@@ -140,7 +140,7 @@ fn wiped_seed_is_reported_within_3_seconds() {
     healthy(&[&first], 1);
     let is_reported = |status: &serde_json::Value| {
         let note = status["cluster"]["note"].as_str().unwrap_or_default();
-        let want = format!("{} answers for another cluster (*) and is not used", h1.client_url());
+        let want = format!("ignoring {}: it belongs to another cluster (*)", h1.client_url());
         fits(note, &want)
     };
     let began = std::time::Instant::now();

@@ -46,7 +46,7 @@ fn impossible_flags_are_rejected() {
             &host.client_url(),
             2,
             format!(
-                "--server-urls {}: clients and members need different ports",
+                "--server-urls {}: the client URL and the peer URL need different ports",
                 host.client_url()
             ),
         ),
@@ -60,8 +60,8 @@ fn impossible_flags_are_rejected() {
             "--advertise-client-urls",
             "http://0.0.0.0:2379",
             2,
-            "--advertise-client-urls http://0.0.0.0:2379: this means every address of the host; \
-             name one that other hosts can reach"
+            "--advertise-client-urls http://0.0.0.0:2379: a wildcard address cannot be \
+             advertised; use an address that other hosts can reach"
                 .into(),
         ),
     ] {
@@ -77,7 +77,8 @@ fn addresses_of_other_hosts_are_rejected() {
     for (url, sentence) in [
         (
             "http://nobody.invalid:2379",
-            "nobody.invalid does not resolve on this host; etcd needs an address to listen on",
+            "etcd cannot listen on nobody.invalid: the name does not resolve on this host; use an \
+             IP address, or add the name to DNS or /etc/hosts",
         ),
         (
             // An address that is reserved for documentation.
@@ -148,7 +149,7 @@ fn port_in_use_is_rejected_with_its_owner() {
     second.refused(&words, 3, &sentence);
     let seed = with(second.words(&[]), "--seeds", &host.peer_url());
     let sentence = format!(
-        "{} is the peer port of h1; pass --seeds {}, its port for clients",
+        "{} is the peer port of h1; use its client URL: --seeds {}",
         host.peer_url(),
         host.client_url()
     );
@@ -204,8 +205,8 @@ fn state_without_valid_identity_is_rejected() {
     let etcd = folder.join("etcd");
     fs::rename(&etcd, folder.join("elsewhere")).unwrap();
     let sentence = format!(
-        "the etcd data of this member in {} are gone, and no other member answers; start the \
-         other members first",
+        "this member's etcd data in {} are gone, and no other member answers; start the other \
+         members first",
         folder.display()
     );
     host.refused(&host.words(&[]), 3, &sentence);
@@ -231,8 +232,8 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "the etcd data of this member in {} were replaced by foreign data, and no other member \
-             answers; start the other members first",
+            "this member's etcd data in {} was replaced by another member's data, and no other \
+             member answers; start the other members first",
             folder.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);

@@ -188,7 +188,7 @@ impl World {
         folder.list.clear();
     }
 
-    /// Runs an agent for one tick. Returns false when the agent has ended.
+    /// Runs an agent for one tick. Returns false when the agent has stopped.
     pub(crate) fn live_agent(&mut self, i: usize, agent: &mut Agent) -> bool {
         if let Some(mode) = agent.wish.take() {
             self.set_out(i, agent, mode);

@@ -192,7 +192,7 @@ fn watched_status_in_a_pipe_prints_only_changes() {
     assert!(next.starts_with("resources"), "only what is new: {next}");
     agent.signal(Signal::SIGTERM);
     agent.end(10);
-    assert_eq!(client.end(), (Some(1), "the agent has ended\n".to_owned()));
+    assert_eq!(client.end(), (Some(1), "the agent has stopped\n".to_owned()));
 }
 
 #[test]

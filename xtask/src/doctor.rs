@@ -69,24 +69,24 @@ const QUEUE: &str = "queue";
 /// For each network fault: its name, a command that tests it on a loopback device, and the
 /// mechanism that it uses.
 const TRIALS: [(&str, &str, &str); 5] = [
-    (DELAY, "/usr/sbin/tc qdisc add dev lo root netem delay 1ms", "by netem"),
+    (DELAY, "/usr/sbin/tc qdisc add dev lo root netem delay 1ms", "using netem"),
     // Run for one second, the shortest time that `netshim` supports.
     (
         QUEUE,
         "/usr/sbin/nft 'table ip q { chain c { }; }' && /usr/sbin/netshim q c 1 0 1",
-        "by a packet queue",
+        "using a packet queue",
     ),
     (
         "rate",
         "/usr/sbin/tc qdisc add dev lo root tbf rate 1mbit burst 16kb limit 100000",
-        "by a token bucket",
+        "using a token bucket",
     ),
     (
         "loss",
         "/usr/sbin/nft 'table inet t { chain c { numgen random mod 100 < 1 drop; }; }'",
-        "by a rule that drops random packets",
+        "using a rule that drops random packets",
     ),
-    ("partition", "ip link set lo up && ip route add 192.0.2.1/32 dev lo", "by routes"),
+    ("partition", "ip link set lo up && ip route add 192.0.2.1/32 dev lo", "using routes"),
 ];
 
 /// The result of running a test container with an init program. `None` if the test was not
@@ -105,7 +105,9 @@ fn init(named: &str, trial: &Trial) -> Finding {
             );
             (false, true, text)
         }
-        ("", None) => (false, false, "not tested; the engine names no init program".to_owned()),
+        ("", None) => {
+            (false, false, "not tested; the container engine reports no init program".to_owned())
+        }
         (name, _) => (true, true, name.to_owned()),
     };
     Finding { what: "init", fine, needed, text }
@@ -163,7 +165,7 @@ fn one_delay(mut findings: Vec<Finding>) -> Vec<Finding> {
     if let (Some(delay), Some(queue)) = (delay, queue) {
         delay.fine = queue.fine;
         delay.text = match queue.fine {
-            true => format!("{}: this kernel has no netem", queue.text),
+            true => format!("{}, because this kernel has no netem", queue.text),
             false => format!("{}; {}", delay.text, queue.text),
         };
     }
@@ -206,7 +208,7 @@ async fn engine() -> (Vec<Finding>, Option<String>) {
             findings.push(finding("storage", true, false, machine.storage));
             let megabytes = machine.memory / 1_000_000;
             let text = format!(
-                "{} processors, {megabytes} MB: about {} nodes",
+                "{} processors, {megabytes} MB: enough for about {} nodes",
                 machine.cpus,
                 (megabytes / NODE_MB).clamp(0, 30)
             );
@@ -259,7 +261,7 @@ mod tests {
     fn failed_trial_names_missing_kernel_feature() {
         let lines = ["delay Error: unknown qdisc", "rate ok"].map(str::to_owned);
         let seen = tried(&TRIALS[0], &lines);
-        let wanted = "not possible by netem: Error: unknown qdisc";
+        let wanted = "not possible using netem: Error: unknown qdisc";
         assert_eq!((seen.fine, seen.text.as_str()), (false, wanted));
         assert!(tried(&TRIALS[2], &lines).fine);
         assert!(!tried(&TRIALS[3], &lines).fine);
@@ -268,13 +270,17 @@ mod tests {
     #[test]
     fn delay_by_packet_queue_counts_without_netem() {
         for (lines, fine, text) in [
-            (["delay ok", "queue ok"], true, "by netem"),
-            (["delay ok", "queue no"], true, "by netem"),
-            (["delay no", "queue ok"], true, "by a packet queue: this kernel has no netem"),
+            (["delay ok", "queue ok"], true, "using netem"),
+            (["delay ok", "queue no"], true, "using netem"),
+            (
+                ["delay no", "queue ok"],
+                true,
+                "using a packet queue, because this kernel has no netem",
+            ),
             (
                 ["delay no", "queue none"],
                 false,
-                "not possible by netem: no; not possible by a packet queue: none",
+                "not possible using netem: no; not possible using a packet queue: none",
             ),
         ] {
             let lines = lines.map(str::to_owned);

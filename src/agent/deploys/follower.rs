@@ -25,8 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause after a deploy could not be fetched or written.
 const RETRY: Duration = Duration::from_secs(1);
 /// The reason that a host reports for a deploy that cut it off from its cluster.
-const CUT_OFF: &str = "the host lost its cluster after it applied the deploy; run `quorate deploy \
-                       rollback`, or retry the deploy with --again";
+const CUT_OFF: &str = "the host lost contact with the cluster after it applied the deploy; run \
+     `quorate deploy rollback`, or retry the deploy with --again";
 
 pub(super) struct Follower {
     pub(super) reader: Reader,

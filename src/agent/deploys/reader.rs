@@ -56,7 +56,9 @@ impl Reader {
         }
         // The deploy is not on disk, so fetch it. That is possible only if the store still has the
         // deploy's record.
-        let record = record.ok_or_else(|| format!("deploy {} is gone", deploy.id))?;
+        let record = record.ok_or_else(|| {
+            format!("deploy {} is neither in the state directory nor in the store", deploy.id)
+        })?;
         let fetched = super::fetch(&*self.store, &deploy, &record).await;
         match fetched.map_err(|error| error.to_string())? {
             Ok(directory) => {
@@ -120,7 +122,8 @@ impl Reader {
         let storage = self.storage.clone();
         let saved = tokio::task::spawn_blocking(move || change(storage)).await;
         if let Err(error) = saved.unwrap_or_else(|failure| Err(io::Error::other(failure))) {
-            let problem = "cannot save the deploy; after a restart, the agent needs the store";
+            let problem = "cannot save the deploy to disk; after a restart, the agent must fetch \
+                 it from the store";
             tracing::warn!(%error, "{problem}");
         }
     }

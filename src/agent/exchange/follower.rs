@@ -503,12 +503,13 @@ struct ViewUpdate {
 
 /// Returns a message if the store seems to have been replaced or rolled back.
 fn doubt(known: StoreVersion, now: StoreVersion) -> Option<String> {
-    let next = "keeping the last exports; to use this store, run `quorate collect accept --store`";
+    let next = "keeping the previously collected exports; to use the store as it is now, run \
+         `quorate collect accept --store`";
     if known.store.is_some() && now.store.is_some() && known.store != now.store {
         return Some(format!("stale: the store was replaced by another one; {next}"));
     }
     let (new, old) = (now.revision, known.revision);
-    (new < old).then(|| format!("stale: store revision {new} is older than {old}; {next}"))
+    (new < old).then(|| format!("stale: the store went back from revision {old} to {new}; {next}"))
 }
 
 fn is_of(key: &str, host: &HostName) -> bool {

@@ -542,7 +542,9 @@ impl Publisher {
             state.note(&self.host, &ops, committed.revision);
         }
         if put + deleted > 0 {
-            tracing::info!("{exports} exported: {put} written, {deleted} withdrawn");
+            tracing::info!(
+                "exports updated: {put} written, {deleted} withdrawn, {exports} in total"
+            );
         }
         self.report((exports, stays), messages);
         Ok(())

@@ -694,7 +694,7 @@ async fn too_large_export_does_not_block_the_others() {
     let site = Site::new();
     let one = site.start("h1", &[published("big", &"x".repeat(20 << 20)), published("a", "1")]);
     shows(&one, &["h1 a 1"]).await;
-    says(&one, "XE02 file[big]: it has 209715").await;
+    says(&one, "XE02 file[big]: the export has 209715").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -843,7 +843,7 @@ async fn emptied_store_is_ignored_until_it_is_accepted() {
     let doubted = |view: &ExportsView| view.doubt.is_some();
     let mut seen = two.exports.clone();
     let found = timeout(PATIENCE, seen.wait_for(doubted)).await.unwrap().unwrap().clone();
-    let wanted = format!("stale: store revision 1 is older than {revision}; ");
+    let wanted = format!("stale: the store went back from revision {revision} to 1; ");
     assert!(found.doubt.as_ref().unwrap().starts_with(&wanted), "{:?}", found.doubt);
     sleep(Duration::from_secs(300)).await;
     shows(&two, &["h1 a 1"]).await;

@@ -111,7 +111,7 @@ impl DiskSync {
         if let Some(durable) = this {
             durable.task = None;
         }
-        done.unwrap_or_else(|failure| Err(format!("cannot wait for the disks: {failure}")))
+        done.unwrap_or_else(|failure| Err(format!("cannot sync changes to disk: {failure}")))
     }
 }
 
@@ -147,8 +147,8 @@ fn sync(folders: &BTreeSet<PathBuf>) -> Synced {
         });
         result.map_err(|error| {
             format!(
-                "changes in {} may be lost after a power failure: {}; fix this, then restart the \
-                 agent",
+                "cannot sync {} to disk: {}; a power failure could lose changes; fix the error, \
+                 then restart the agent",
                 folder.display(),
                 error.desc().to_lowercase()
             )
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(sync(&at("gone/deep")), Ok(()));
         std::os::unix::fs::symlink("ring", dir.path().join("ring")).unwrap();
         let why = sync(&at("ring")).unwrap_err();
-        assert!(why.contains("/ring may be lost after a power failure: "), "{why}");
-        assert!(why.ends_with("; fix this, then restart the agent"), "{why}");
+        assert!(why.contains("/ring to disk: "), "{why}");
+        assert!(why.ends_with("; fix the error, then restart the agent"), "{why}");
     }
 }

@@ -13,6 +13,9 @@ use crate::spec::Fields;
 
 /// Describes a change that was not made, because of `--noop` for example.
 fn planned(what: &str) -> String {
+    if let Some(command) = what.strip_suffix("` executed") {
+        return format!("{command}` would be executed");
+    }
     let follows_be = ["created", "removed", "refreshed"].iter().any(|one| what.starts_with(one));
     if follows_be { format!("would be {what}") } else { format!("would be changed: {what}") }
 }
@@ -52,7 +55,7 @@ impl Executor {
         let repairs = self.runs.flapping.note(vertex, ended, Instant::now());
         let Some((times, rival)) = repairs.zip(rival) else { return };
         let id = &vertex.resource;
-        tracing::warn!("{id} was changed back {times} times in a row: {rival}");
+        tracing::warn!("{id} had to be corrected {times} times in a row: {rival}");
     }
 
     /// Returns a hint about the likely cause of a conflict. There is no hint if the desired state

@@ -114,7 +114,7 @@ fn append_rules(
 ) -> Result<(), FileRefused> {
     match rules.iter().find_map(|rule| duplicate_name(rule, &source.program)) {
         Some(twice) => Err(FileRefused::new(format!(
-            "{name}: the graph file also has a rule `{twice}`; rename one of them"
+            "{name}: a collect rule named `{twice}` is also in the graph file; rename one of them"
         ))),
         None => {
             Arc::make_mut(&mut source.program).collect.extend(rules);
@@ -154,7 +154,7 @@ pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
         let (CollectRule::Full(rule), twice) = (one, duplicate_name(one, &program)?) else {
             return None;
         };
-        let text = format!("the graph file also has a rule `{twice}`");
+        let text = format!("a collect rule named `{twice}` is also in the graph file");
         Some(Diagnostic::error(rule.span, text).with_help("rename one of them"))
     })
 }
@@ -257,7 +257,8 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
     if is_stream(path) || devices {
         return Err(format!(
-            "{relative} is relative, but the graph comes from a stream, /dev or /proc"
+            "{relative} is a relative path, but the graph is read from a stream, /dev or /proc; \
+             use an absolute path"
         ));
     }
     let place = std::path::absolute(path).map_err(|why| why.to_string())?;
@@ -273,7 +274,7 @@ pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic
         let place = beside(path, relative)?;
         match Path::new(&place).exists() {
             true => Ok(place),
-            false => Err(format!("{relative} does not exist beside the graph file")),
+            false => Err(format!("{relative} does not exist in the graph file's directory")),
         }
     });
     (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)

@@ -50,8 +50,8 @@ impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Refused(why) if why.contains("permission denied") => Refusal::Refused(
-                "this host has no permission for this change; run the command on a voter, see \
-                 `quorate cluster status`"
+                "this host has no permission for this change; run the command on a voter \
+                 (`quorate cluster status` lists the voters)"
                     .to_owned(),
             ),
             error => Refusal::Failed(error),
@@ -322,14 +322,14 @@ impl SiteRequests {
             Some(value) => {
                 let rules = counted(rules, "rule");
                 let put = Op::Put { key: key.clone(), value, lease: None };
-                (put, format!("the policy has {rules}; all hosts apply it"))
+                (put, format!("policy set with {rules}; all hosts apply it"))
             }
             None if found.is_none() => {
                 return Ok(Answer::Said("there is no policy".to_owned()));
             }
             None => {
-                let gone = "policy removed: hosts may export all kinds except powerful ones \
-                            such as `exec`";
+                let gone = "policy removed: hosts may export all resource kinds except those that \
+                     run programs or change the system, such as `exec`";
                 (Op::Delete { key: key.clone() }, gone.to_owned())
             }
         };
@@ -367,8 +367,9 @@ impl SiteRequests {
                 let deployer = names::deployer(&name);
                 let revoked = cluster.revoke(&deployer).await.map_err(Refusal::Refused)?;
                 if revoked.certificates == 0 {
-                    let why =
-                        format!("no deployer is called {name}; see `quorate cluster auth status`");
+                    let why = format!(
+                        "there is no deployer named {name}; see `quorate cluster auth status`"
+                    );
                     return Err(Refusal::Refused(why));
                 }
                 cluster.end_tokens(&deployer).await.map_err(Refusal::Refused)?;
@@ -687,7 +688,7 @@ mod tests {
         let wrong = Some(serde_json::json!({"v": 1, "rules": [{}]}));
         assert!(said(&requests, set(wrong)).await.starts_with("refused: missing field"));
         let first = said(&requests, set(Some(good.clone()))).await;
-        assert_eq!(first, "the policy has 1 rule; all hosts apply it");
+        assert_eq!(first, "policy set with 1 rule; all hosts apply it");
         assert_eq!(said(&requests, set(Some(good.clone()))).await, "the policy is unchanged");
         let Answer::Policy(view) = requests.answer(Request::Policy).await else { panic!("none") };
         assert_eq!((view.policy, view.unreadable), (Some(good), None));

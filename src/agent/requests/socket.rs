@@ -218,7 +218,8 @@ async fn serve(stream: tokio::net::UnixStream, server: SocketServer) -> std::io:
         Ok(Question::Watch(topic)) => match server.watchers.clone().try_acquire_owned() {
             Ok(_place) => return follow(topic, server, reader, writer).await,
             Err(_) => refusal(&format!(
-                "{WATCHERS_MAX} clients already follow this agent; stop one of them"
+                "{WATCHERS_MAX} commands are already watching this agent, which is the limit; \
+                 stop one of them"
             )),
         },
         Ok(Question::Cluster(request)) => {

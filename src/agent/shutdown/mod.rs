@@ -151,7 +151,7 @@ impl Shutdown {
 
     /// Stops when `--max-runtime` is over: cancels all runs, and waits only briefly for their end.
     pub(super) fn out_of_time(&mut self, now: Instant) -> Option<Event> {
-        tracing::error!("stopping: --max-runtime ran out before the agent was done");
+        tracing::error!("stopping: --max-runtime expired before the agent finished");
         self.end(EXIT_TIME)?;
         self.gives_up = now.checked_add(PATIENCE);
         Some(Event::Hurry)

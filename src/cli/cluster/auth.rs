@@ -21,9 +21,12 @@ Examples:
                                 also allow exports to the channel `vhosts`
   quorate cluster auth disable  let every host with a certificate write all keys
 
-Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host by \
-the name in its certificate. `quorate exports policy` decides what a host can export. Resource \
-kinds that run programs or change the system, such as `exec`, need an `allow` rule in the policy. \
+Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host \
+by \
+the name in its certificate. The export policy (`quorate exports policy`) defines what each host \
+may export. Resource \
+kinds that run programs or change the system, such as `exec`, need an `allow` rule in the \
+policy. \
 After `enable`, hosts publish their exports again. `enable` also creates a certificate for use \
 with etcdctl, and stores it next to the voter's own certificate. Both certificates expire \
 at the same time. To renew the certificate for etcdctl, run `enable` again.";
@@ -97,7 +100,7 @@ fn text(row: &AuthRow) -> String {
     let mut lines = Vec::new();
     lines.push(match (row.on, &row.by, row.at) {
         (true, Some(by), Some(at)) => {
-            format!("etcd authentication enabled at {} on {by}", time::date_to_minute(at))
+            format!("etcd authentication enabled at {} from host {by}", time::date_to_minute(at))
         }
         (true, ..) => "etcd authentication enabled".to_owned(),
         (false, ..) => "etcd authentication disabled: every client with a certificate can export \
@@ -105,10 +108,12 @@ fn text(row: &AuthRow) -> String {
             .to_owned(),
     });
     if let (true, Some(revision)) = (row.on, row.proved) {
-        lines.push(format!("exporting hosts are verified since revision {revision}"));
+        lines.push(format!(
+            "etcd has authenticated exporting hosts since store revision {revision}"
+        ));
     }
     if !row.certificate.is_empty() {
-        lines.push(format!("the operator's certificate and key: {}", row.certificate.join(", ")));
+        lines.push(format!("certificate and key for etcdctl: {}", row.certificate.join(", ")));
     }
     for (host, grants) in &row.grants {
         let user = if row.users.iter().any(|user| user == host) { "" } else { " (no etcd user)" };
@@ -117,7 +122,8 @@ fn text(row: &AuthRow) -> String {
         lines.push(format!("{host}{user} {verb} {grants}"));
     }
     if !row.deployers.is_empty() {
-        lines.push(format!("may deploy without an agent: {}", row.deployers.join(", ")));
+        lines
+            .push(format!("deployers (may deploy without an agent): {}", row.deployers.join(", ")));
     }
     if let Some(why) = &row.obstacle {
         lines.push(format!("cannot change authentication on this host: {why}"));
@@ -163,9 +169,12 @@ mod tests {
             ..off
         };
         let output = text(&on);
-        assert!(output.contains(" on h1\nexporting hosts are verified since rev"), "{output}");
         assert!(
-            output.contains("certificate and key: /x/operator.crt\nh1 may export "),
+            output.contains(" from host h1\netcd has authenticated exporting hosts since"),
+            "{output}"
+        );
+        assert!(
+            output.contains("certificate and key for etcdctl: /x/operator.crt\nh1 may export "),
             "{output}"
         );
     }

@@ -84,7 +84,7 @@ fn request_step(folder: &std::path::Path, step: Step) -> Result<View, CommandErr
 
 fn describe(view: &View) -> String {
     let state = match view.stage {
-        None => "the cluster uses its first CA",
+        None => "the cluster uses its original CA",
         Some(Stage::Trust) => "replacing the CA: all hosts start to trust the new CA",
         Some(Stage::Issue) => "replacing the CA: each host gets a certificate from the new CA",
         Some(Stage::Done) => "the CA was replaced",
@@ -106,7 +106,7 @@ impl Change<'_> {
     /// the unfinished stage.
     fn run(&self) -> Result<View, CommandError> {
         roll::may_begin(self.folder, self.pace)?;
-        self.print_progress("creating a new CA, which all hosts start to trust");
+        self.print_progress("creating a new CA and making all hosts trust it");
         let mut view = request_step(self.folder, Step::Begin)?;
         if view.stage == Some(Stage::Trust) {
             self.wait(&mut view)?;
@@ -116,7 +116,7 @@ impl Change<'_> {
             view = request_step(self.folder, Step::Go(Stage::Issue))?;
         }
         self.wait(&mut view)?;
-        self.print_progress("all hosts stop trusting the old CA");
+        self.print_progress("making all hosts stop trusting the old CA");
         view = request_step(self.folder, Step::Go(Stage::Done))?;
         self.wait(&mut view)?;
         self.print_progress("restarting all members, so that they stop trusting the old CA");

@@ -36,7 +36,7 @@ next start of its agent.";
 
 const REMOVE: &str = "\
 Examples:
-  quorate cluster remove h3          remove a dead host that has no replacement
+  quorate cluster remove h3          remove a dead host that no spare can replace
   quorate cluster remove h3 --force  remove h3 even if it is not dead
   quorate cluster remove h3 --force --dry-run
                                      only print the plan for a forced removal
@@ -188,7 +188,9 @@ fn check_left(folder: &Path, host: &str) -> Result<(), CommandError> {
     }
     Err(CommandError {
         code: EXIT_TIME,
-        sentence: format!("the agent of {host} stopped, but {host} is still a member; see its log"),
+        sentence: format!(
+            "the agent of {host} stopped, but {host} is still a member; see the agent's log"
+        ),
     })
 }
 

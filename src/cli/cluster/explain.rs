@@ -15,8 +15,9 @@ Examples:
                                      save the decision and its input to a file
   quorate cluster explain seen.json  recompute the decision from the saved input
 
-The controller is the agent on the etcd leader's host. It decides all membership changes. You can \
-edit the saved file to see how the decision changes.";
+The controller is the agent on the etcd leader's host. It decides all membership changes. To see \
+what the controller would decide in another situation, edit the saved file and pass it to this \
+command.";
 
 /// Arguments of `cluster explain`.
 #[derive(clap::Args)]

@@ -18,17 +18,18 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster recover --lost-quorum  recover from a permanent loss of quorum
   quorate cluster recover --lost-quorum --from h1
-                                         on h1: use its data, even if another
+                                         on h1: use h1's data, even if another
                                          host has newer data
   quorate cluster recover --addresses-changed
                                          recover after all hosts changed address
   quorate cluster recover --snapshot FILE
                                          create a new cluster from a snapshot
 
-Run this command on one host only, and make sure that the lost hosts do not come back. The command \
+Run this command on one host only, and make sure that the lost hosts do not come back. The \
+command \
 fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
-etcd data is copied to archive/ in the state directory. The other hosts join again by themselves. \
-After a restore from a snapshot, however, run `quorate cluster rejoin` on each of them. If this \
+etcd data is copied to archive/ in the state directory. The other hosts rejoin automatically, \
+except after --snapshot: in that case, run `quorate cluster rejoin` on each of them. If this \
 host's agent is running, the command restarts it.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event

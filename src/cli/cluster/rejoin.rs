@@ -39,5 +39,8 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         return print_json(&serde_json::json!({"v": 1, "archive": archive, "cluster": cluster}));
     }
     let from = done.cluster.map_or("no cluster".to_owned(), |uuid| format!("cluster {uuid}"));
-    print(&format!("forgot {from}; its data is in {archive}; now start the agent with --seeds\n"))
+    print(&format!(
+        "this host now belongs to no cluster (before: {from}); the old data is in \
+         {archive}; start the agent with --seeds\n"
+    ))
 }

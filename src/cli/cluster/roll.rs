@@ -16,8 +16,10 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-Unhealthy hosts restart first, the leader last. Before each restart, all members must be up and in \
-sync for --pause seconds. The cluster must also keep its quorum without one voter. A restarted \
+Unhealthy hosts restart first, the leader last. Before each restart, all members must be up and \
+in \
+sync for --pause seconds. The cluster must also be able to keep its quorum while one voter is \
+down. A restarted \
 agent keeps its process ID and its arguments.";
 
 /// How often to poll the cluster. No event reports that the members are healthy and in sync with

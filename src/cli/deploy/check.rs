@@ -49,7 +49,8 @@ impl Parts {
         let inputs = Mutex::new(BTreeMap::new());
         let path_of = |relative: &str| {
             let input = directory.input(relative);
-            let input = input.ok_or_else(|| format!("{relative} is not in the directory"))?;
+            let input =
+                input.ok_or_else(|| format!("{relative} is not in the directory to deploy"))?;
             let place = format!("{PLACE}/{}/{}", input.address, input.name);
             let mut inputs = inputs.lock().unwrap_or_else(PoisonError::into_inner);
             for (below, bytes, _) in &input.files {
@@ -233,7 +234,8 @@ fn unused_entries(part: &Part, known: &Known) -> Option<String> {
     };
     let (line, id) = (first.place(None).line, shown(&first.id.to_string()));
     Some(format!(
-        "warning: {}:{line}: `hosts` of {id}{others} selects no host; see `quorate host list`\n",
+        "warning: {}:{line}: no host matches the `hosts` setting of {id}{others}; see `quorate \
+         host list`\n",
         shown(&part.name)
     ))
 }
@@ -327,7 +329,7 @@ impl Checked {
     pub(super) fn describe(&self, change: &ResourceChange) -> [String; 3] {
         let (mark, what) = match &change.what {
             Difference::Added => ("+", String::new()),
-            Difference::Dropped => ("-", "no longer managed, stays as it is".to_owned()),
+            Difference::Dropped => ("-", "no longer managed, but left in place".to_owned()),
             Difference::Removed => ("-", "removed, because no host exports it".to_owned()),
             Difference::Changed(fields) if fields.is_empty() => {
                 ("~", "meta parameters differ".to_owned())

@@ -51,9 +51,10 @@ Examples:
   quorate deploy ./status                 deploy a directory named `status`
 
 A host follows deploys if its agent was started with `quorate run empty`. It applies HOST.yaml \
-from the directory, or site.yaml if there is no such file. Relative paths in `source`, `template`, \
-`fragments`, `input` and `inputs` refer to files in the directory. The right to deploy amounts to \
-root access on every host that follows deploys.";
+from the directory, or site.yaml if there is no such file. Relative paths in `source`, \
+`template`, \
+`fragments`, `input` and `inputs` refer to files in the directory. Anyone who may deploy \
+effectively has root access to every host that follows deploys.";
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 invalid command line; 6 \
@@ -361,8 +362,8 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
     }
     if !checked.hosts.iter().any(|host| directory.graph_file(host).is_some()) {
         return Err(failed(
-            "the directory has no graph file for these hosts; add site.yaml, or HOST.yaml for one \
-             host",
+            "the directory has no graph file for any target host; add site.yaml, or HOST.yaml for \
+             one host",
         ));
     }
     Ok(())

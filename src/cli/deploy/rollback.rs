@@ -61,7 +61,7 @@ async fn mark(
     if let Some((id, newest)) = known.deploys.newest().filter(|_| known.deploys != *before) {
         let by = shown(&newest.by);
         let why = "somebody else has deployed or rolled back at the same time";
-        return Err(failed(format!("{why}; deploy {id} by {by} is the newest one now")));
+        return Err(failed(format!("{why}; the newest deploy is now {id}, by {by}")));
     }
     let rolled_back = Some(RolledBack { by: connected.by.clone(), at: now_seconds() });
     let mark = |id: &u64| {

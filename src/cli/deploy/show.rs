@@ -70,7 +70,7 @@ pub(super) fn status(known: &Known, json: bool) -> String {
             Some(_) => "all deploys were rolled back",
             None => "nothing was deployed yet",
         };
-        let next = "`quorate deploy DIRECTORY` deploys a directory";
+        let next = "to deploy, run `quorate deploy DIRECTORY`";
         return format!("{why}; {next}\n{}", self::states(&states, None));
     };
     let ago = time::ago(record.at, now_seconds());
@@ -185,13 +185,15 @@ pub(super) fn plan(
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());
     let own: Vec<&str> = own.map(|(name, _)| name.as_str()).collect();
     if !own.is_empty() {
-        text.push_str(&row(&own.join(" "), "runs its own file, not compared"));
+        text.push_str(&row(&own.join(" "), "not compared: runs its own graph file"));
     }
     if !groups.is_empty() {
         let newest = newest.unwrap_or_default();
         let on = on.map(|on| format!(" --on {}", on.join(","))).unwrap_or_default();
         let next = format!("quorate deploy --after {newest}{on} {}", path.display());
-        text.push_str(&format!("to apply this plan, unless someone else deploys first: {next}\n"));
+        text.push_str(&format!(
+            "to apply this plan (fails if someone else deploys first): {next}\n"
+        ));
     }
     text
 }

@@ -28,7 +28,9 @@ pub(super) async fn run(
     connected: &Connected,
 ) -> Answer {
     if output.wait == 0 && !submit.steps.is_empty() {
-        let sentence = "--steps waits for the hosts of each step; remove --wait 0".to_owned();
+        let sentence =
+            "--steps cannot be used with --wait 0, because each step must wait for its hosts"
+                .to_owned();
         return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
     }
     let directory = source::read(path)?;
@@ -69,8 +71,8 @@ fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError>
     let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
     match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {
         Some((host, _)) => Err(failed(format!(
-            "{host} has received this deploy and is offline; run `quorate deploy rollback`, or \
-             continue by naming the next hosts with --on instead of --steps"
+            "{host} got this deploy in an earlier step and is now offline; run `quorate deploy \
+             rollback`, or continue with --on HOST instead of --steps"
         ))),
         None => Ok(()),
     }
@@ -291,8 +293,8 @@ fn warn_about_lost_work(path: &Path, known: &Known) {
     };
     let commit: String = git.commit.chars().take(10).collect();
     tell(format_args!(
-        "warning: {} made deploy {id} from commit {commit}, which this checkout lacks; \
-         the new deploy undoes the changes of that commit\n",
+        "warning: {} created deploy {id} from commit {commit}, which is not in your Git checkout; \
+         your deploy undoes that commit's changes\n",
         shown(&newest.by)
     ));
 }

@@ -88,10 +88,10 @@ enum Verb {
     },
     /// Remove the exports of offline hosts from the store
     #[command(after_help = format!(
-        "Examples:\n  quorate exports purge --gone --dry-run\n  \
-         quorate exports purge --from web9\n\n\
-         Other hosts keep the resources that they collected from these exports, unless their \
-         collect rule has `gone: remove` or the directory has `purge`.\n\n{EXIT_CODES}"
+        "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
+         web9\n\nOther hosts keep the resources that they collected from these exports, unless \
+         their collect rule has `gone: remove` or the resources are files in a directory that is \
+         managed with `purge`.\n\n{EXIT_CODES}"
     ))]
     Purge {
         /// Remove the expired exports of offline hosts, and all exports of decommissioned hosts
@@ -294,7 +294,7 @@ fn render_table(listing: &Listing, now_ms: u64) -> String {
     let mut text = table(&all);
     text.push_str(&format!("{exports} from {hosts}, revision {}", listing.revision));
     if gone > 0 {
-        text.push_str(&format!("; {gone} gone (quorate exports purge --gone)"));
+        text.push_str(&format!("; {gone} gone (remove with `quorate exports purge --gone`)"));
     }
     if channels {
         text.push_str("; names are shown as CHANNEL/NAME");
@@ -326,10 +326,10 @@ mod tests {
     fn export_list_has_one_row_per_record() {
         let gone = Row { proved: true, at: None, to: Vec::new(), ..row("web2", "b\nc", "gone") };
         let listing = Listing { revision: 90, rows: vec![row("web1", "a", "live"), gone] };
-        let wanted = "FROM  KIND  NAME  TO      LIFE     STATE  AGE  REVISION  SIZE  AUTH\n\
-            web1  file  a     lb*     session  live   2m   7         312B  no\n\
-            web2  file  b\u{fffd}c   nobody  session  gone   -    7         312B  rbac\n\
-            2 exports from 2 hosts, revision 90; 1 gone (quorate exports purge --gone)\n";
+        let wanted = "FROM  KIND  NAME  TO      LIFE     STATE  AGE  REVISION  SIZE  AUTH\nweb1  \
+             file  a     lb*     session  live   2m   7         312B  no\nweb2  file  \
+             b\u{fffd}c   nobody  session  gone   -    7         312B  rbac\n2 exports from 2 \
+             hosts, revision 90; 1 gone (remove with `quorate exports purge --gone`)\n";
         assert_eq!(render_table(&listing, 1_120_000), wanted);
         assert_eq!(render_table(&Listing::default(), 0), NO_EXPORTS);
         let secret = Row { channel: "keys".into(), ..row("web1", "a", "live") };

@@ -34,8 +34,8 @@ Example of a policy file:
   - deny: {}
 
 The first rule that matches an export decides. An omitted condition matches every export. If no \
-rule matches or there is no policy, the export is allowed. The exceptions are the powerful kinds, \
-which need an `allow` rule: resource kinds that run programs or change the system, such as `exec`. \
+rule matches or there is no policy, the export is allowed. However, resource kinds that run \
+programs or change the system, such as `exec`, need an `allow` rule. \
 Exporting and collecting hosts apply a new policy immediately.";
 
 /// Arguments of `exports policy`.
@@ -128,7 +128,8 @@ fn show(ask: &Ask) -> Result<String, CommandError> {
             _ => Err(CommandError::unexpected()),
         },
         (None, None) => {
-            Ok("# no policy: all kinds except powerful ones, such as exec, can be exported\n"
+            Ok("# no policy: hosts may export all resource kinds except those that run programs \
+                 or change the system, such as exec\n"
                 .to_owned())
         }
     }

@@ -69,7 +69,7 @@ pub fn choose(typed: Typed<'_>) -> Result<Addresses, StartError> {
         return Err(StartError::BadUrl {
             flag: PEER_FLAG,
             url: url.text.clone(),
-            why: "clients and members need different ports",
+            why: "the client URL and the peer URL need different ports",
         });
     }
     let mut seeds = parse_seeds(typed.seeds, tls)?;
@@ -180,7 +180,8 @@ fn advertised(
         Some(url) => Err(StartError::BadUrl {
             flag: flag.0,
             url: url.text.clone(),
-            why: "this means every address of the host; name one that other hosts can reach",
+            why: "a wildcard address cannot be advertised; use an address that other hosts can \
+                 reach",
         }),
         None => Ok(urls),
     }
@@ -238,9 +239,19 @@ mod tests {
     #[test]
     fn odd_combinations_are_refused_in_one_sentence() {
         for (client, peer, insecure, want) in [
-            ("127.0.0.1:5", "127.0.0.1:5", false, "clients and members need different ports"),
-            ("localhost:5", "127.0.0.1:5", false, "clients and members need different ports"),
-            ("0.0.0.0:5", "127.0.0.1:6", true, "name one that other hosts can reach"),
+            (
+                "127.0.0.1:5",
+                "127.0.0.1:5",
+                false,
+                "the client URL and the peer URL need different ports",
+            ),
+            (
+                "localhost:5",
+                "127.0.0.1:5",
+                false,
+                "the client URL and the peer URL need different ports",
+            ),
+            ("0.0.0.0:5", "127.0.0.1:6", true, "use an address that other hosts can reach"),
             ("https://127.0.0.1:5", "http://127.0.0.1:6", false, "requires it; use https://"),
         ] {
             let said = judged(&[client], &[peer], &[], insecure);

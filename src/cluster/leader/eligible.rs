@@ -30,7 +30,8 @@ impl Excluded {
             Excluded::Decommissioned => "was decommissioned",
             Excluded::ByLabel => "may not vote: it has the label quorate/vote=no",
             Excluded::Older => {
-                "runs an earlier version of quorate, which cannot become a member here; upgrade it"
+                "cannot become a member: its version of quorate is too old for this cluster; \
+                 upgrade quorate on that host"
             }
             Excluded::NotChosen => "may not vote: it lacks the required label quorate/vote=yes",
         }

@@ -123,11 +123,14 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     let odd = n.checked_sub(1).filter(|odd| n.is_multiple_of(2) && *odd > 0)?;
     let lose = Votes { voters: n.into(), up: n.into() }.tolerance();
     let instead = match to >= usize::from(n) {
-        true => format!("{odd} would be as safe, and faster"),
-        false => format!("so only {to} will vote"),
+        true => format!("a size of {odd} would be as safe, and faster"),
+        false => format!("the cluster will have only {}", counted(to, "voter")),
     };
     let failures = counted(lose, "failure");
-    Some(format!("{n} voters tolerate {failures}, the same as {odd}; {instead}"))
+    Some(format!(
+        "{n} voters tolerate {failures}, the same as {}; {instead}",
+        counted(odd.into(), "voter")
+    ))
 }
 
 /// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. Like
@@ -208,11 +211,15 @@ mod tests {
     fn only_even_numbers_of_voters_are_explained() {
         assert_eq!(even(3, 3), None);
         let four = even(4, 3).unwrap();
-        assert_eq!(four, "4 voters tolerate 1 failure, the same as 3; so only 3 will vote");
-        assert!(even(2, 1).unwrap().ends_with("so only 1 will vote"));
+        assert_eq!(
+            four,
+            "4 voters tolerate 1 failure, the same as 3 voters; the cluster will \
+             have only 3 voters"
+        );
+        assert!(even(2, 1).unwrap().ends_with("will have only 1 voter"));
         // A cluster that shrinks to an even number of voters stays at that number.
         let stay = even(4, plan(&seen(5, 0, 4)).to).unwrap();
-        assert!(stay.ends_with("3 would be as safe, and faster"), "{stay}");
+        assert!(stay.ends_with("a size of 3 would be as safe, and faster"), "{stay}");
         assert_eq!(even(0, 0), None);
     }
 
@@ -223,8 +230,8 @@ mod tests {
         assert!(short(&seen(3, 0, 5)).is_some_and(|note| note.starts_with("2 more hosts are")));
         let one = seen(3, 1, 5);
         assert!(short(&one).is_some_and(|note| note.starts_with("1 more host is needed")));
-        let reason = "spare, since 4 voters tolerate no more failures than 3; with one more host, \
-            5 can vote";
+        let reason = "stays a spare: 4 voters would tolerate no more failures than 3 voters; with \
+             one more host, the cluster grows to 5 voters";
         assert_eq!(decide(&one).held, [("h4".to_owned(), reason.to_owned())]);
     }
 }

@@ -139,7 +139,7 @@ fn rewritten_offer_keeps_its_age() {
 
 #[test]
 fn useless_etcd_is_stopped_and_the_start_repeated() {
-    let late = "its etcd did not find a leader in time";
+    let late = "this host's etcd did not find a leader in time";
     let back = "the controller cancelled the join";
     for (phase, at, event, why, next) in [
         (Phase::Joining, 30, Time, Text(late), GiveUp("failed")),
@@ -246,7 +246,7 @@ fn member_without_a_leader_waits_for_quorum() {
     let waits = |text| vec![Say(Role::Waiting, Text(text))];
     let (few, none) = (
         "waiting for quorum: too few members answer",
-        "waiting for quorum: this host's etcd knows no leader",
+        "waiting for quorum: this host's etcd has no leader",
     );
     for (phase, event, said) in [
         (Phase::Member, look(true, false, false), waits(few)),

@@ -216,9 +216,8 @@ fn protected(view: &ClusterView, records: &Records) -> Option<String> {
     let others = records.hosts.keys().filter(|host| !members.contains(&host.as_str())).count();
     Some(match others {
         0 => "not restricted: every host is a member, and members may write everything".to_owned(),
-        others => format!(
-            "restricted for {}: each may write only its own keys and `kv`; {} may write everything",
-            counted(others, "other host"),
+        _ => format!(
+            "{} may write everything; every other host may write only its own keys and `kv` keys",
             counted(members.len(), "member")
         ),
     })
@@ -320,7 +319,7 @@ fn reasons(
     }
     let up = host.member.as_ref().is_some_and(|member| member.up);
     if facts.records.is_some() && up && host.agent.is_none() {
-        why.push("its etcd answers, but its agent is missing".to_owned());
+        why.push("its etcd answers, but its agent is not connected to the cluster".to_owned());
     }
     if host.role == Some(Role::Client) {
         why.push("client (--no-server, or no etcd program)".to_owned());

@@ -193,7 +193,7 @@ fn healthy_cluster_is_reported_with_its_tolerance() {
 fn spare_is_reported_with_its_reason() {
     let mut scene = three();
     scene.volunteer(4);
-    scene.says(&[("h4", "spare, the cluster has its 3 voters")]);
+    scene.says(&[("h4", "stays a spare: the cluster already has 3 voters")]);
     (scene.host, scene.status.role) = ("h4", Role::Volunteer);
     scene.is_like("volunteer");
 }
@@ -202,9 +202,9 @@ fn spare_is_reported_with_its_reason() {
 fn reasons_of_an_earlier_decider_are_not_repeated() {
     let mut scene = three();
     scene.volunteer(4);
-    scene.says(&[("h4", "spare, the cluster has its 3 voters")]);
+    scene.says(&[("h4", "stays a spare: the cluster already has 3 voters")]);
     scene.records().controller.as_mut().unwrap().record.term = 5;
-    assert!(!text::render(&scene.report()).contains("the cluster has its"));
+    assert!(!text::render(&scene.report()).contains("the cluster already has"));
 }
 
 #[test]
@@ -233,7 +233,10 @@ fn learner_is_reported_with_its_reason() {
     let mut scene = three();
     let third = &mut scene.view().members[2];
     (third.role, third.host) = (Role::Learner, "h3".into());
-    scene.says(&[("h3", "stays a learner: an even number of voters would not be safer")]);
+    scene.says(&[(
+        "h3",
+        "stays a learner: an even number of voters would not raise the failure tolerance",
+    )]);
     (scene.host, scene.status.role) = ("h3", Role::Learner);
     scene.is_like("learner");
 }
@@ -260,7 +263,7 @@ fn lost_quorum_is_reported_with_missing_voters_and_remedy() {
     scene.lose(3);
     scene.records = None;
     scene.status.role = Role::Waiting;
-    scene.status.reason = Some("waiting for quorum: this host's etcd knows no leader".into());
+    scene.status.reason = Some("waiting for quorum: this host's etcd has no leader".into());
     scene.is_like("waiting");
 }
 

@@ -87,8 +87,8 @@ impl RequestContext {
         let n = self.seen.voters.len();
         if n == 1 {
             return Err(format!(
-                "{} is the only voter and has the data; first add another host, or stop the \
-                 agent instead, which keeps the data",
+                "{} is the only voter, so removing it would lose the data; add another host \
+                 first, or just stop the agent, which keeps the data",
                 voter.host
             ));
         }
@@ -101,8 +101,8 @@ impl RequestContext {
         }
         let left = self.seen.up().saturating_sub(usize::from(voter.up));
         Err(format!(
-            "without {} only {left} of {} would answer, but {} are needed; first start the voters \
-             that do not answer",
+            "without {}, only {left} of {} would answer, but a quorum needs {}; first start the \
+             voters that do not answer",
             voter.host,
             counted(n - 1, "voter"),
             quorum(n - 1)
@@ -126,8 +126,8 @@ pub fn leave(known: &RequestContext, host: &str) -> Result<Permitted, String> {
     let place = known.place(host)?;
     if known.claim(host).is_none() {
         return Err(format!(
-            "the agent of {host} does not run, so it cannot leave; when the host counts as dead, \
-             run `quorate cluster remove {host}`"
+            "{host} cannot leave because its agent is not running; wait until the host counts as \
+             dead, then run `quorate cluster remove {host}`"
         ));
     }
     let notes = Vec::new();
@@ -175,7 +175,9 @@ pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitt
         }
     };
     notes.push(match known.claim(host).is_some() {
-        true => format!("{host} is running: it archives its data and becomes a spare"),
+        true => {
+            format!("{host} is still running: it will archive its etcd data and become a spare")
+        }
         false => format!("if {host} returns, it archives its data and joins as a new member"),
     });
     Ok(Permitted { member: Some(id), plan, notes })
@@ -265,8 +267,8 @@ mod tests {
             ("uuu", "h1 h2 h3", "h2", None),
             ("uuu", "h1 h2 h3", "h1", None),
             ("u", "h1", "h1", Some("is the only voter")),
-            ("uud", "h1 h2", "h3", Some("does not run, so it cannot leave")),
-            ("uud", "h1 h2", "h2", Some("without h2 only 1 of 2 voters would answer")),
+            ("uud", "h1 h2", "h3", Some("cannot leave because its agent is not running")),
+            ("uud", "h1 h2", "h2", Some("without h2, only 1 of 2 voters would answer")),
             ("udd", "h1", "h1", Some("no quorum: 1 of 3 voters answer")),
             ("uuu", "h1 h2 h3", "h9", Some("no host is named h9; known hosts: h1, h2, h3")),
             ("uuu", "h1 h2 h3 h4", "h4", None),

@@ -31,7 +31,9 @@ pub fn before(report: &Report) -> BTreeMap<String, u64> {
 /// The reason for the rejection, in one sentence.
 pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
     let Some(cluster) = report.cluster.as_ref().filter(|one| one.quorum && one.readable) else {
-        return Err("no quorum: nothing is restarted; see `quorate cluster status`".to_owned());
+        return Err("cannot start a rolling restart: the cluster has no quorum; see `quorate \
+             cluster status`"
+            .to_owned());
     };
     if cluster.tolerance == Some(0) && !allow_gap && cluster.voters < 3 {
         return Err(format!(
@@ -112,7 +114,7 @@ pub fn well(report: &Report, allow_gap: bool) -> Result<(), String> {
         }
     }
     if slack(cluster) < 1 && !allow_gap {
-        return Err("the cluster tolerates no failure now".to_owned());
+        return Err("the cluster would lose its quorum if a voter restarted now".to_owned());
     }
     Ok(())
 }
@@ -246,7 +248,10 @@ mod tests {
         assert_eq!(calm(&behind), NextRestart::Wait("h2 is 101 log entries behind".into()));
         let mut tight = report();
         tight.cluster.as_mut().unwrap().tolerance = Some(0);
-        assert_eq!(calm(&tight), NextRestart::Wait("the cluster tolerates no failure now".into()));
+        assert_eq!(
+            calm(&tight),
+            NextRestart::Wait("the cluster would lose its quorum if a voter restarted now".into())
+        );
         assert!(matches!(next(&tight, &before(&tight), true, true), NextRestart::Restart(_)));
         let well = report();
         let waits = next(&well, &before(&well), false, false);

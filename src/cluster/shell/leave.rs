@@ -89,14 +89,14 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "this host stays a member: it is the only voter, or its removal needs more voters \
-                 than are reachable"
+                "this host stays a member: it is the only voter, or too few voters are reachable \
+                 to remove it"
             );
         }
         LeaveReport::HandsOn => {
             tracing::info!(
                 "this host is the only voter, so it leaves only after another host replaces it; \
-                 to stop waiting, send a second signal"
+                 to stop waiting, send SIGTERM or press Ctrl-C again"
             );
         }
         LeaveReport::Unfinished => {

@@ -113,14 +113,14 @@ pub(super) async fn run(agent: Arc<Context>) {
                 continue;
             }
             Err(ClaimError::Store(error)) => {
-                tracing::debug!(%error, "the host name cannot be claimed yet");
+                tracing::debug!(%error, "cannot register the host name in the cluster yet");
                 tokio::time::sleep(AGAIN).await;
                 continue;
             }
         };
         agent.signals.claim.send_replace(Some(held));
         keep(&agent, held).await;
-        tracing::info!("claiming the host name again");
+        tracing::info!("registering the host name in the cluster again");
         agent.signals.claim.send_replace(None);
     }
 }

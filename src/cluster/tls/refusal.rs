@@ -217,7 +217,7 @@ pub enum TlsError {
         why: String,
     },
     /// The handshake failed in some other way.
-    #[error("{url}: no TLS connection: {why}")]
+    #[error("cannot connect to {url} with TLS: {why}")]
     SeedOther {
         /// The seed.
         url: String,

@@ -197,7 +197,7 @@ pub enum JoinRefusal {
     },
     /// The name or address belongs to another host.
     #[error(
-        "`{}` belongs to {owner}; advertise a name or an address that only {host} has, or create \
+        "`{}` belongs to {owner}; advertise a name or address that is unique to {host}, or create \
          the token with `quorate cluster token --shared {}`",
         shown(name),
         shown(name)

@@ -202,7 +202,9 @@ impl ClusterView {
             return Some(format!("{state} (missing {missing})"));
         }
         if present >= needed {
-            return Some(format!("waiting for a leader: {state}, and none of them leads yet"));
+            return Some(format!(
+                "waiting for a leader: {state}, but no leader has been elected yet"
+            ));
         }
         Some(format!(
             "waiting for quorum: {state}, {} more needed (missing {missing}); the last known \
@@ -287,7 +289,7 @@ mod tests {
         let election = view(&[true, true, false], false).missing();
         assert_eq!(
             election.as_deref(),
-            Some("waiting for a leader: 2 of 3 voters up, and none of them leads yet")
+            Some("waiting for a leader: 2 of 3 voters up, but no leader has been elected yet")
         );
     }
 

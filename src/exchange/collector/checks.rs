@@ -123,17 +123,22 @@ pub(super) fn consent_to_kind(
     let (name, allows) = (one.kind.name(), |consent| rule.allow.contains(&consent));
     let refused = |text: String| Err((ReasonCode::Xc06, format!("{text}; not applied")));
     if !allows(Consent::Power) {
-        return refused(format!("{name} needs allow: [power]"));
+        return refused(format!("kind {name} needs `allow: [power]` in the rule"));
     }
     if allows(Consent::Unauthenticated) {
         return Ok(());
     }
     if !one.authenticated {
-        return refused("the exporting host is not authenticated".to_owned());
+        return refused(
+            "the exporting host is not authenticated (see `quorate cluster auth enable`)"
+                .to_owned(),
+        );
     }
     match one.ruling {
         Ruling::Allowed(_) => Ok(()),
-        _ => refused(format!("the export policy has no rule that allows {name}")),
+        _ => refused(format!(
+            "the export policy has no rule that allows kind {name} (see `quorate exports policy`)"
+        )),
     }
 }
 
@@ -148,7 +153,10 @@ pub(super) fn consent_to_fields(
     for (consent, what) in needed_consents(kind, given, whole) {
         if !rule.allow.contains(&consent) {
             let word = consent.as_str();
-            return Err((ReasonCode::Xc06, format!("{what} needs allow: [{word}]; not applied")));
+            return Err((
+                ReasonCode::Xc06,
+                format!("{what} needs `allow: [{word}]` in the rule; not applied"),
+            ));
         }
     }
     Ok(())
@@ -163,7 +171,7 @@ pub(super) fn needed_consents(
     match kind {
         "file" => consents_of_file(given),
         "kv" if !whole.contains_key("value") => {
-            vec![(Consent::Remove, "kv without a value removes the key;".to_owned())]
+            vec![(Consent::Remove, "kv without a value removes the key, so it".to_owned())]
         }
         _ => Vec::new(),
     }
@@ -174,19 +182,25 @@ fn consents_of_file(given: &Fields) -> Vec<(Consent, String)> {
     let mut needs = Vec::new();
     for name in ["source", "fragments", "template"] {
         if given.contains_key(name) {
-            needs.push((Consent::LocalSource, format!("{name} reads files of this host;")));
+            needs.push((Consent::LocalSource, format!("`{name}` reads files on this host, so it")));
         }
     }
     if flag("symlink") {
-        needs.push((Consent::LocalSource, "symlink leads to files of this host;".to_owned()));
+        needs.push((
+            Consent::LocalSource,
+            "`symlink` points to files on this host, so it".to_owned(),
+        ));
     }
     for name in ["recurse", "purge", "force"] {
         if flag(name) {
-            needs.push((Consent::Remove, format!("{name} may remove files of this host;")));
+            needs.push((Consent::Remove, format!("`{name}` can remove files on this host, so it")));
         }
     }
     if str_field(given, "state") == Some("absent") {
-        needs.push((Consent::Remove, "state absent removes a file of this host;".to_owned()));
+        needs.push((
+            Consent::Remove,
+            "`state: absent` removes a file on this host, so it".to_owned(),
+        ));
     }
     if let Some(mode) = str_field(given, "mode")
         && is_setid(mode)

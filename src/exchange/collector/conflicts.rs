@@ -55,7 +55,10 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
     let id = group.first().filter(|_| !others.is_empty())?.id.clone();
     let (code, rules) = (ReasonCode::Xc02, suffix(group));
     let hosts = names(&others);
-    let message = format!("{code} {}: local resource wins over {hosts}{rules}", subject(&id));
+    let message = format!(
+        "{code} {}: the local resource overrides the export from {hosts}{rules}",
+        subject(&id)
+    );
     Some(HeldExport { id, from: others, code, message })
 }
 
@@ -79,9 +82,10 @@ fn among_exporters(
     let mut from: Vec<HostName> = group.iter().flat_map(|one| one.from.clone()).collect();
     from.dedup();
     let (id, hosts, fields) = (subject(&first.id), names(&from), differing(group));
-    let differ = if from.len() == 1 { "differs" } else { "differ" };
-    let message =
-        format!("{code} {id}: {hosts} {differ} in {fields}; no change applied{}", suffix(group));
+    let message = format!(
+        "{code} {id}: the exports from {hosts} differ in {fields}; no change applied{}",
+        suffix(group)
+    );
     held.push(HeldExport { id: first.id.clone(), from, code, message });
     let kept = group
         .iter()

@@ -98,14 +98,17 @@ fn consents(
     if !allows(Consent::Power) {
         return Err((
             ReasonCode::Xc06,
-            format!("{} needs allow: [power]; not applied", kind.name()),
+            format!("kind {} needs `allow: [power]` in the rule; not applied", kind.name()),
         ));
     }
     let stranger = |one: &&&Export| !context.is_proved(one);
     match exports.iter().find(stranger) {
         Some(one) if !allows(Consent::Unauthenticated) => {
-            let text =
-                format!("exporting host {} is not authenticated; not applied", one.address.from);
+            let text = format!(
+                "exporting host {} is not authenticated (see `quorate cluster auth \
+                     enable`); not applied",
+                one.address.from
+            );
             Err((ReasonCode::Xc06, text))
         }
         _ => Ok(()),
@@ -130,7 +133,18 @@ fn make(
     let seen = seen(context, exports, &secret);
     let (mut fields, mut given) = (Fields::new(), Fields::new());
     for (field, setting) in settings {
-        let value = setting.value_of(kind, field, &seen)?;
+        let value = setting.value_of(kind, field, &seen).map_err(|(code, text)| {
+            let render = |exports: &[&Export]| {
+                let values = self::seen(context, exports, &secret[..exports.len()]);
+                setting.value_of(kind, field, &values).err().map(|(_, text)| text)
+            };
+            match cause(exports, &text, render) {
+                Some(Export { address, .. }) => {
+                    (code, format!("for {} from {}, {text}", subject(&address.id()), address.from))
+                }
+                None => (code, text),
+            }
+        })?;
         if !setting.is_literal() {
             given.insert(field.clone(), value.clone());
         }
@@ -141,6 +155,24 @@ fn make(
     rule.contains(kind, id, (&Fields::new(), &fields))?;
     let (built, target) = build(kind, id, &fields)?;
     Ok((fields, built, target))
+}
+
+/// Finds the export that makes a template fail with `error`: the template works with all exports
+/// before it. `render` returns the template's error for the first exports of the list.
+fn cause<'a>(
+    exports: &[&'a Export],
+    error: &str,
+    render: impl Fn(&[&Export]) -> Option<String>,
+) -> Option<&'a Export> {
+    // Only a missing value is the fault of one export, and `me` does not come from an export.
+    let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
+    if !is_about_export || render(&[]).is_some() {
+        return None;
+    }
+    let counts: Vec<usize> = (1..=exports.len()).collect();
+    let good = counts.partition_point(|count| render(&exports[..*count]).is_none());
+    let is_same = render(exports.get(..=good)?).is_some_and(|found| found == error);
+    exports.get(good).copied().filter(|_| is_same)
 }
 
 /// The values of these exports for use in templates: one version with the sealed fields, and one

@@ -150,7 +150,7 @@ impl Context<'_> {
         let host_labels = self.labels_of(&address.from);
         if self.site.hosts.get(&address.from).is_some_and(|info| info.decommissioned) {
             trace.say("host", "decommissioned");
-            return ignored(ReasonCode::Xc14, "its host is decommissioned; ignored");
+            return ignored(ReasonCode::Xc14, "the exporting host is decommissioned; ignored");
         }
         if address.name.chars().any(char::is_control) {
             return ignored(ReasonCode::Xc07, "its name has control characters; ignored");
@@ -185,7 +185,10 @@ impl Context<'_> {
         };
         if !is_among(&export.to, &me.host, &me.labels) {
             trace.say("to", format!("not for {}", me.host));
-            return ignored(ReasonCode::Xc14, &format!("not for {}; ignored", me.host));
+            return ignored(
+                ReasonCode::Xc14,
+                &format!("`to` does not include {}; ignored", me.host),
+            );
         }
         trace.say("to", trace::to_us(&export.to, me));
         let authenticated = self.is_proved(export);
@@ -243,10 +246,16 @@ impl Context<'_> {
         let own = one.export.address.from == me.host;
         match (rule.declared.own, own) {
             (Own::Exclude, true) => {
-                return Err(("self".to_owned(), "this host exports it".to_owned()));
+                return Err((
+                    "self".to_owned(),
+                    "the rule excludes this host's own exports".to_owned(),
+                ));
             }
             (Own::Only, false) => {
-                return Err(("self".to_owned(), "another host exports it".to_owned()));
+                return Err((
+                    "self".to_owned(),
+                    "the rule selects only this host's own exports".to_owned(),
+                ));
             }
             _ => {}
         }

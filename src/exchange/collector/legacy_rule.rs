@@ -61,7 +61,8 @@ pub(super) fn one_per_kind<'a>(
         if let Some(MergedRule { pattern: Some(pattern), .. }) = merged.get(kind) {
             let code = ReasonCode::Xc11;
             messages.push(format!(
-                "{code} legacy rules for {kind}: only the last pattern is used: {pattern}"
+                "{code} several short-form rules for {kind} set `pattern`; only the last pattern \
+                 is used: {pattern}"
             ));
         }
     }
@@ -90,7 +91,8 @@ pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candida
 /// The error for an export that needs an entry in `allow`. Legacy rules have no `allow` list.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
-    let text = format!("{what} needs allow: [{word}], which only the full form of a rule can set");
+    let text =
+        format!("{what} needs `allow: [{word}]`, which only the full form of a rule can set");
     (ReasonCode::Xc06, format!("{text}; not applied"))
 }
 

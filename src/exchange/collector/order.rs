@@ -35,7 +35,10 @@ pub(super) fn apply(
         'rules: for rule in full(rules) {
             let wanted = count(rule, &resources);
             if wanted > EDGES_MAX {
-                refused = Some((rule, format!("{wanted} edges, at most {EDGES_MAX} are allowed")));
+                refused = Some((
+                    rule,
+                    format!("it would create {wanted} edges; the limit is {EDGES_MAX}"),
+                ));
                 break;
             }
             for edge in of_rule(rule, &resources) {

@@ -107,7 +107,7 @@ impl CompiledRule {
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
-                let text = "the rule has no target directory; add `within`; not applied";
+                let text = "the rule has no target directory (set one with `within`); not applied";
                 Err((ReasonCode::Xc04, text.to_owned()))
             }
         }

@@ -39,7 +39,7 @@ pub struct Explained {
     /// selects it).
     pub state: String,
     /// The resource that was made from the export, or the reason why there is none. Examples:
-    /// `file[x]`, `XC05 …`, `nearest rule …`.
+    /// `file[x]`, `XC05 …`, `the condition … is not met`.
     pub result: String,
     /// The steps of the evaluation: a label and a text for each.
     pub steps: Vec<(String, String)>,
@@ -106,7 +106,7 @@ fn explained(
             ("held", "another resource conflicts with it".to_owned())
         }
         (None, None, Some((rule, what))) => {
-            ("unmatched", format!("nearest {rule} failed at {what}"))
+            ("unmatched", format!("the condition `{what}` of {rule} is not met"))
         }
         (None, None, None) => ("unmatched", "no rule selects its channel and kind".to_owned()),
     };
@@ -182,7 +182,7 @@ pub(super) fn policy_rule(number: usize, policy: &Policy) -> String {
         HostSelector::Names(names) => names.join(", "),
         HostSelector::Labels(tests) => {
             let keys: Vec<&str> = tests.keys().map(String::as_str).collect();
-            format!("hosts by label {}", keys.join(", "))
+            format!("hosts selected by label {}", keys.join(", "))
         }
     };
     let verb = if rule.allow { "may export" } else { "may not export" };

@@ -42,7 +42,7 @@ mod tests {
                 true,
             ),
             ("XE05 host name web1 is already used by instance I; nothing is published", true),
-            ("XC02 file[motd]: local resource wins over web1", false),
+            ("XC02 file[motd]: the local resource overrides the export from web1", false),
             ("XC14 file[a] from web1: not for lb1; ignored", false),
             ("XC13 file[a] from web1: sealed for others; ignored", false),
             ("would withdraw 2 exports", false),

@@ -139,10 +139,10 @@ impl Sealer<'_> {
         secret.retain(|name, _| names.contains(name));
         let mut plain = fields_json(&secret);
         plain.resize(plain.len().next_multiple_of(PAD), b' ');
-        let SealedData { keys, bytes } = self
-            .key
-            .seal(&context, &plain, &recipients)
-            .map_err(|host| format!("{host} has an invalid key; not published until it changes"))?;
+        let SealedData { keys, bytes } =
+            self.key.seal(&context, &plain, &recipients).map_err(|host| {
+                format!("{host} has an invalid public key; not published until the key changes")
+            })?;
         let keys = keys.into_iter().map(|(host, key)| (host, BASE64.encode(key))).collect();
         sealed.fields.insert(SEALED, Value::Str(BASE64.encode(bytes)));
         sealed.sealing = Sealing::Done(Seal { fields: names.clone(), keys });
@@ -233,7 +233,7 @@ pub fn open(
         return Err(ignored(format!("encrypted for {} other {hosts}", seal.keys.len())));
     };
     let Some(key) = &me.key else {
-        return Err(ignored(format!("{}, and there is no key here to decrypt it", seal.words())));
+        return Err(ignored(format!("{}, but this host has no key to decrypt it", seal.words())));
     };
     let about = About { labels: &export.labels, to: &export.to, seal: None };
     let context = bound(&export.address, &sealed.open, &seal.fields, about);

@@ -113,7 +113,7 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     let lead = "XC13 file[app] from web1: ";
     for (me, wanted) in [
         (me("lb3", Some(3)), "encrypted for 2 other hosts; ignored"),
-        (me("lb1", None), "encrypted for 2 hosts, and there is no key here to decrypt it; ignored"),
+        (me("lb1", None), "encrypted for 2 hosts, but this host has no key to decrypt it; ignored"),
         (me("lb1", Some(2)), "cannot decrypt it with the key of lb1; ignored"),
     ] {
         assert_eq!(refused(&me, one.clone()), format!("{lead}{wanted}"));
@@ -282,7 +282,7 @@ fn opened_fields_are_hidden_in_explanations_and_debug() {
     }
     let tried = crate::exchange::requests::document::parse(&document).unwrap();
     let offline = collect(&ThisHost::new(host("lb1")), Export::clone(&tried.exports[0]), RULE);
-    assert!(offline.messages.concat().contains("no key here to decrypt it"), "{offline:?}");
+    assert!(offline.messages.concat().contains("no key to decrypt it"), "{offline:?}");
 }
 
 type Change<'a> = &'a dyn Fn(&mut Record);
@@ -309,7 +309,7 @@ fn sealed_record_is_read_as_written() {
     assert!(bytes.starts_with(r#"{"v":4,"#) && !bytes.contains(SECRET), "older agents refuse it");
     assert!(matches!(decode("file", &good).content, Content::Sealed(_)));
     let changes: [(&str, Change<'_>); 6] = [
-        ("both encrypted and readable", &|one| {
+        ("both encrypted and in plain text", &|one| {
             drop(one.fields.insert("content", Value::Bool(true)))
         }),
         ("fields of the record are missing", &|one| drop(one.fields.remove(SEALED))),

@@ -161,7 +161,7 @@ fn read(bytes: &[u8]) -> Result<Policy, String> {
         return Err(format!("version {} is not supported", wire.v));
     }
     if wire.rules.len() > RULES_MAX {
-        return Err(format!("{} rules, the limit is {RULES_MAX}", wire.rules.len()));
+        return Err(format!("the policy has {} rules; the limit is {RULES_MAX}", wire.rules.len()));
     }
     let rule = |one: WireRule| {
         let hosts: HostSelector = of_wire(one.hosts).map_err(|why| match why {

@@ -30,11 +30,11 @@ const fn list(name: &'static str, doc: &'static str) -> FieldDef {
 pub(super) const FIELDS: &[FieldDef] = &[
     text(
         "cmd",
-        "the command, split at white space unless `args` or `shell` is set; default: the resource \
-         name",
+        "the command to run; it is split at white space unless `args` or `shell` is set; default: \
+         the resource name",
     ),
     list("args", "arguments, passed unchanged; `cmd` is then only the program"),
-    text("shell", "runs `cmd` as `SHELL -c CMD`, for instance `/bin/sh`"),
+    text("shell", "a shell such as `/bin/sh`; the command then runs as `SHELL -c CMD`"),
     text("cwd", "the working directory, as an absolute path"),
     FieldDef {
         name: "env",
@@ -44,7 +44,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "timeout",
         ty: FieldType::Int,
-        doc: "seconds until a command or guard is killed with its child processes; 0: never",
+        doc: "seconds after which a command or guard and its child processes are killed; 0 means \
+             no limit",
     },
     text("sig", "the signal that a command gets before it is killed; default: `SIGTERM`"),
     text(
@@ -57,7 +58,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
         ty: FieldType::Bool,
         doc: "run only if an edge with `notify` refreshes the resource",
     },
-    text("ifcmd", "the command runs only if this guard exits with 0"),
+    text("ifcmd", "a guard command; `cmd` runs only if the guard exits with 0"),
     text("ifshell", "like `shell`, for `ifcmd`"),
     text("ifcwd", "like `cwd`, for `ifcmd`"),
     text(
@@ -65,7 +66,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
         "the command does not run if `ifcmd` prints this text; a final line break is ignored",
     ),
     text("ifequals_stdout", "like `ifequals`, but only for standard output"),
-    text("nifcmd", "the command does not run if this guard exits with 0"),
+    text("nifcmd", "a guard command; `cmd` does not run if the guard exits with 0"),
     text("nifshell", "like `shell`, for `nifcmd`"),
     text("nifcwd", "like `cwd`, for `nifcmd`"),
     text(
@@ -75,10 +76,13 @@ pub(super) const FIELDS: &[FieldDef] = &[
     ),
     list(
         "mtimes",
-        "absolute paths of files; the command runs if one of them has a newer modification time \
-         than at the command's last run",
+        "absolute paths of files; the command runs if a file's modification time has increased \
+         since the command last ran",
     ),
-    text("donecmd", "a command to run after `cmd` has succeeded; if it fails, the resource fails"),
+    text(
+        "donecmd",
+        "a command to run after `cmd` has succeeded; if `donecmd` fails, the resource fails",
+    ),
     text("doneshell", "like `shell`, for `donecmd`"),
     text("donecwd", "like `cwd`, for `donecmd`"),
     text(
@@ -205,7 +209,7 @@ fn equals(reader: &mut Reader) -> Equals {
     for name in ["ifequals", "ifequals_stdout"] {
         if reader.raw(name).is_some_and(|text| text.len() >= OUTPUT_MAX) {
             let message = format!(
-                "`{name}` is longer than {OUTPUT_MAX} bytes, the most that can be compared"
+                "`{name}` is too long to compare; it must be shorter than {OUTPUT_MAX} bytes"
             );
             reader.refuse(name, message, "compare the output in `ifcmd` itself");
         }

@@ -134,7 +134,7 @@ impl Settings {
     }
 
     fn would_run(&self) -> Outcome {
-        Outcome::WouldChange(format!("`{}` run", self.command))
+        Outcome::WouldChange(format!("`{}` executed", self.command))
     }
 
     /// Runs the command and `donecmd`, and saves the modification times of the files in `mtimes`.
@@ -226,7 +226,7 @@ impl Resource for Exec {
         }
         let ended = settings.perform(cx, times).await?;
         self.send(&ended, cx);
-        Ok(Outcome::Changed(format!("`{}` run", settings.command)))
+        Ok(Outcome::Changed(format!("`{}` executed", settings.command)))
     }
 }
 

@@ -93,7 +93,7 @@ async fn command_runs_split_in_a_shell_or_with_arguments() {
     let path = |name: &str| dir.path().join(name).display().to_string();
     assert_eq!(
         changed(run(&[("cmd", text(&format!("touch {}  {}", path("a"), path("b"))))]).await),
-        "`touch` run"
+        "`touch` executed"
     );
     changed(shell(&format!("echo one two > '{}'", path("c d"))).await);
     let args = Value::List(vec![text(&path("e f"))]);
@@ -112,7 +112,7 @@ async fn arguments_are_not_logged() {
         other => panic!("{other:?}"),
     };
     let args = || Value::List(vec![secret()]);
-    assert_eq!(message(run(&[("cmd", text("true")), ("args", args())]).await), "`true` run");
+    assert_eq!(message(run(&[("cmd", text("true")), ("args", args())]).await), "`true` executed");
     let failed = message(run(&[("cmd", text("false")), ("args", args())]).await);
     assert_eq!(failed, "`false` exited with code 1; it printed nothing");
     let id = crate::ident::ResourceId::new("exec", "x");
@@ -175,7 +175,7 @@ async fn noop_runs_the_guard_but_not_the_command() {
     let guard = format!("touch {}", path("guard"));
     let exec = build("exec", &cmd, &[("ifcmd", &guard)]).unwrap();
     let cx = Context { apply: false, ..context() };
-    assert_eq!(would_change(exec.run(&cx).await), "`touch` run");
+    assert_eq!(would_change(exec.run(&cx).await), "`touch` executed");
     assert!(dir.path().join("guard").exists());
     assert!(!dir.path().join("command").exists());
 }

@@ -237,7 +237,7 @@ fn append(
     let shown = path.display();
     if !found.is_file() {
         let help = if found.is_dir() {
-            "is a directory; end it with a slash"
+            "is a directory; end its path with a slash"
         } else {
             "is not a regular file; remove it or name another one"
         };
@@ -247,7 +247,7 @@ fn append(
     file.take(left + 1).read_to_end(content).map_err(|error| lacking("fragment", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "with {shown}, the fragments exceed {CONTENT_MAX} bytes in total; make them smaller"
+            "the fragments up to {shown} exceed {CONTENT_MAX} bytes in total; make them smaller"
         )));
     }
     Ok(found.mode())

@@ -366,8 +366,8 @@ fn blocked_parent(path: &Path) -> Option<String> {
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Some(format!(
-                    "directory {name} does not exist; declare it as a file resource \
-                     (name: {name}) or create it"
+                    "directory {name} does not exist; create it, declare it as a file resource \
+                     (name: {name}), or set `parents: true`"
                 ));
             }
             Err(_) => return None,

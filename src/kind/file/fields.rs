@@ -99,7 +99,7 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
         errors.push(FieldError {
             field,
             message: format!("the path `{path}` is not absolute"),
-            help: Some("give a path that starts with a slash, with `path` or as the name".into()),
+            help: Some("set `path` or the resource name to a path that starts with a slash".into()),
         });
     }
     if path.contains('\0') {
@@ -155,7 +155,7 @@ fn check_content(
     check_filled("content", directory, state, errors);
     let bytes = content.bytes().len();
     if bytes > CONTENT_MAX {
-        let message = format!("`content` has {bytes} bytes; at most {CONTENT_MAX} are possible");
+        let message = format!("`content` has {bytes} bytes; the limit is {CONTENT_MAX}");
         errors.push(mistake("content", message, "copy large files with `source`"));
     }
     Some(content)
@@ -204,7 +204,8 @@ fn check_fragments(
         let fragment = Fragment { path: clean_path(path), directory: path.ends_with('/') };
         let inside = fragment.directory && spot.path.parent() == Some(&fragment.path);
         if inside || fragment.path == spot.path {
-            let message = format!("the fragment `{path}` contains the managed file itself");
+            let message =
+                format!("the fragment `{path}` is the managed file itself, or its directory");
             refuse(message, "choose another path for one of them");
         }
         fragments.push(fragment);
@@ -242,7 +243,7 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
             "end the path with a slash, and add `recurse: true`",
         ),
         (true, true) if !flag(fields, "recurse") => {
-            refuse("a directory as `source` needs `recurse`".to_owned(), "add `recurse: true`")
+            refuse("copying a directory needs `recurse`".to_owned(), "add `recurse: true`")
         }
         (true, true) if clean.starts_with(spot.path) || spot.path.starts_with(&clean) => refuse(
             format!(
@@ -315,7 +316,11 @@ fn check_link(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) {
         );
     }
     if text(fields, "mode").is_some() {
-        refuse("mode", "a link has no mode", "remove `mode`, or set it for the target of the link");
+        refuse(
+            "mode",
+            "a symbolic link cannot have a `mode`",
+            "remove `mode`, or set it for the target of the link",
+        );
     }
 }
 

@@ -72,8 +72,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "source",
         ty: FieldType::Str,
-        doc: "the local file to copy, or a directory if it ends in a slash; with `symlink`, the \
-              target of the link",
+        doc: "the local file or directory to copy (a directory must end in a slash); with \
+             `symlink`, the target of the link",
     },
     FieldDef {
         name: "template",
@@ -101,8 +101,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "force",
         ty: FieldType::Bool,
-        doc: "allows replacing a directory with a file or the reverse; a directory that is not \
-              empty also needs `recurse`",
+        doc: "allows replacing a directory with a file, or a file with a directory; to replace a \
+             non-empty directory, also set `recurse`",
     },
     FieldDef {
         name: "symlink",

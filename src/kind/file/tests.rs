@@ -245,8 +245,8 @@ async fn directory_is_created_without_its_parents() {
     assert_eq!(changed(scene.run("d/", &fields).await), "directory created");
     assert_eq!(mode(&scene.path("d")), 0o1777);
     assert_eq!(scene.run("d/", &fields).await, Ok(Outcome::Unchanged));
-    let hint = "directory ~/x/ does not exist; declare it as a file resource (name: ~/x/) or \
-                create it";
+    let hint = "directory ~/x/ does not exist; create it, declare it as a file resource (name: \
+         ~/x/), or set `parents: true`";
     assert_eq!(scene.refused("x/y/", &[("state", "exists")]).await, format!("~/x/y/: {hint}"));
     assert_eq!(scene.refused("x/y/f", &[("content", "")]).await, format!("~/x/y/f: {hint}"));
     let empty = [("state", "exists")];
@@ -353,10 +353,7 @@ async fn owner_and_group_are_set_by_number_or_refused_in_words() {
         assert_eq!((found.uid(), found.gid()), (3, 2), "new content keeps the owner");
     } else {
         assert!(
-            scene
-                .refused("f", &fields)
-                .await
-                .contains("run the agent as a user with this permission")
+            scene.refused("f", &fields).await.contains("run the agent as a user who has access")
         );
     }
 }

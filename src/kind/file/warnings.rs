@@ -28,7 +28,8 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     let path = result_path(id.name(), fields);
     if path.contains('*') {
         let field = text(fields, "path").map(|_| "path");
-        let message = format!("patterns are not expanded: this manages a file named `{path}`");
+        let message =
+            format!("patterns are not expanded: this resource manages a file named `{path}`");
         let help = "name each file, or purge their directory with `purge: true`";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
     }

@@ -138,7 +138,11 @@ impl Msg {
                 socket::send(journal, &socket::journal_entry(&message), why)?;
             }
             if to_syslog {
-                socket::send(syslog, &socket::syslog_line(&message), "`syslog` needs a syslog")?;
+                socket::send(
+                    syslog,
+                    &socket::syslog_line(&message),
+                    "`syslog` needs a syslog daemon",
+                )?;
             }
             Ok(())
         };

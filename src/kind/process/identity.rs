@@ -53,7 +53,7 @@ pub(super) async fn of(user: Option<String>, group: Option<String>) -> Result<Id
     };
     tokio::task::spawn_blocking(look)
         .await
-        .map_err(|error| format!("the user lookup ended early: {error}"))?
+        .map_err(|error| format!("internal error while looking up the user: {error}"))?
 }
 
 fn account(name: &str) -> Result<Account, String> {
@@ -106,10 +106,14 @@ fn decide(
     let other_uid = (uid != our_uid).then_some(uid);
     let other_gid = (gid != our_gid).then_some(gid);
     if our_uid != 0 && other_uid.is_some() {
-        return Err(format!("`user` needs root, but the agent is user {our_uid}; run it as root"));
+        return Err(format!(
+            "`user` needs root, but the agent runs as UID {our_uid}; run the agent as root"
+        ));
     }
     if our_uid != 0 && other_gid.is_some() {
-        return Err(format!("`group` needs root, but the agent is user {our_uid}; run it as root"));
+        return Err(format!(
+            "`group` needs root, but the agent runs as UID {our_uid}; run the agent as root"
+        ));
     }
     let variables = entry.into_iter().flat_map(|(name, _, home)| {
         let home = home.display().to_string();

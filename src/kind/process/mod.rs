@@ -248,8 +248,8 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
             line.cwd.as_deref().unwrap_or(Path::new("/")).display()
         ),
         ErrorKind::PermissionDenied => format!(
-            "cannot run `{line}`: `{program}` is not executable for the agent; change its \
-             permissions, or run the agent as another user"
+            "cannot run `{line}`: `{program}` cannot be executed by the agent; change the \
+             program's permissions, or run the agent as another user"
         ),
         _ => format!("cannot run `{line}`: {error}"),
     }

@@ -232,7 +232,7 @@ impl<'v> Run<'v> {
     /// The result of an operation on two values.
     pub(super) fn both(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
         let number = |made: Option<i64>| {
-            made.map(Val::Int).ok_or_else(|| wrong("a number is too large, or divided by zero"))
+            made.map(Val::Int).ok_or_else(|| wrong("integer overflow or division by zero"))
         };
         if op == Op::In && !matches!(b.scalar(), Some(Scalar::Text(_))) {
             return self.is_in(a, b).map(Val::Bool);

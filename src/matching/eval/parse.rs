@@ -280,7 +280,8 @@ impl<'s> Reader<'s> {
             Kind::FloorDiv => (Op::Over, false, false),
             Kind::Rem => (Op::Rest, false, false),
             Kind::Div | Kind::Pow => {
-                let text = "only whole numbers are supported; use `+`, `-`, `*`, `//` or `%`";
+                let text =
+                    "the operators `/` and `**` are not supported; use `+`, `-`, `*`, `//` or `%`";
                 return Err(text.to_owned());
             }
         };

@@ -157,7 +157,7 @@ impl EtcdStore {
         prefixes: &[String],
         limit: i64,
     ) -> Result<(Vec<Option<Vec<Entry>>>, i64), StoreError> {
-        tracing::trace!(?prefixes, "read at once");
+        tracing::trace!(?prefixes, "reading prefixes in one transaction");
         self.call(async |client: Client| {
             let gets: Vec<TxnOp> = prefixes
                 .iter()

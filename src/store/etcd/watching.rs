@@ -40,7 +40,9 @@ pub(super) async fn open(
     };
     let (stream, first) = match timeout(CREATE_TIMEOUT, created).await {
         Ok(Ok((stream, Some(first)))) => (stream, first),
-        Ok(Ok((_, None))) => return Err(Failure::Switch("the watch ended at once".into())),
+        Ok(Ok((_, None))) => {
+            return Err(Failure::Switch("the watch ended before etcd confirmed it".into()));
+        }
         Ok(Err(error)) => return Err(classify(&error)),
         Err(_) => return Err(Failure::Switch("the watch was not confirmed in time".into())),
     };

@@ -147,7 +147,9 @@ impl Names<'_> {
             let found =
                 Diagnostic::error(span, message).with_related(declared.span, "exported here");
             let help = "to apply it here too, write `export: true` without `@@` or `hidden`";
-            sink.add(found.with_help(format!("{help}; or collect it, or remove the edge")));
+            sink.add(found.with_help(format!(
+                "{help}; alternatively, collect the resource or remove the edge"
+            )));
             return;
         }
         let found = Diagnostic::error(span, format!("{id} is not declared"));

@@ -151,7 +151,8 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
         let known = expect::field(kind, "", name, item.span, sink).is_some();
         if known && !kind.sealable().contains(&name.as_str()) {
             let message = format!(
-                "`{name}` of `{}` cannot be sealed, because its value can appear in logs",
+                "field `{name}` of kind `{}` cannot be sealed, because its value can appear in \
+                 logs",
                 kind.name()
             );
             let found = Diagnostic::error(item.span, message);
@@ -179,7 +180,8 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
     }
     let to = entry("to").map(|one| &one.value).filter(|to| !to.is_null());
     let refuse = |span: Span, what: &str, sink: &mut Findings| {
-        let message = format!("XE06: with `seal`, `to` must name each host, but it {what}");
+        let message =
+            format!("XE06: `seal` needs a list of exact host names in `to`, but `to` {what}");
         let help = "list the hosts, for example `to: [web1, web2]`";
         sink.add(Diagnostic::error(span, message).with_help(help));
     };
@@ -218,8 +220,9 @@ mod tests {
         let none: [&str; 0] = [];
         assert_eq!(found("file", "{to: [lb1, lb2], seal: [content]}"), none);
         assert_eq!(found("file", "{to: [\"lb*\"], seal: []}"), none);
-        let hosts =
-            |what: &str| format!("XE06: with `seal`, `to` must name each host, but it {what}");
+        let hosts = |what: &str| {
+            format!("XE06: `seal` needs a list of exact host names in `to`, but `to` {what}")
+        };
         for (export, wanted) in [
             ("{seal: [content]}", hosts("is missing")),
             ("{to: [], seal: [content]}", hosts("is empty")),
@@ -227,7 +230,8 @@ mod tests {
             ("{to: [lb1, \"lb*\"], seal: [content]}", hosts("has `lb*`")),
             (
                 "{to: [lb1], seal: [mode]}",
-                "`mode` of `file` cannot be sealed, because its value can appear in logs"
+                "field `mode` of kind `file` cannot be sealed, because its value can appear in \
+                 logs"
                     .to_owned(),
             ),
             ("{to: [lb1], seal: [contents]}", "`file` has no field `contents`".to_owned()),
@@ -239,6 +243,9 @@ mod tests {
             assert_eq!(found("file", export), [wanted], "{export}");
         }
         let kv = found("kv", "{to: [lb1], seal: [value]}");
-        assert_eq!(kv[0], "`value` of `kv` cannot be sealed, because its value can appear in logs");
+        assert_eq!(
+            kv[0],
+            "field `value` of kind `kv` cannot be sealed, because its value can appear in logs"
+        );
     }
 }

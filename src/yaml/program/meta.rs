@@ -72,7 +72,7 @@ impl Draft {
             "autogroup" => meta.autogroup = flag(true, sink),
             "retry" => {
                 let range = -1..=i64::from(i16::MAX);
-                let help = "write the number of retries; -1 retries until it succeeds";
+                let help = "write the number of retries; -1 means no limit";
                 let found = number(name, value, range, help, sink);
                 let times = |times| u16::try_from(times).map_or(Retry::Forever, Retry::Times);
                 meta.retry = found.map_or(meta.retry, times);
@@ -92,7 +92,7 @@ impl Draft {
             }
             "limit" => self.rate = scalar::rate(name, value, sink).map(|rate| (rate, value.span)),
             "burst" => {
-                let help = "write how many events may cause runs at once";
+                let help = "write the number of runs allowed before `limit` applies";
                 let found = number(name, value, U32, help, sink).and_then(|n| n.try_into().ok());
                 self.burst_refused = found.is_none();
                 self.burst = found.map(|burst| (burst, value.span));
@@ -113,7 +113,10 @@ impl Draft {
                 None => (span, "a finite `limit` without `burst`"),
             };
             let found = Diagnostic::error(span, format!("{said} would delay every run forever"));
-            sink.add(found.with_help("write how many events may cause runs at once: `burst: 1`"));
+            sink.add(found.with_help(
+                "set `burst` to the number of runs allowed before `limit` \
+                 applies, for example `burst: 1`",
+            ));
         }
         self.meta
     }

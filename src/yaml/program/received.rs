@@ -50,7 +50,8 @@ struct Sender<'a> {
 }
 
 fn unknown_field(kind: &Kind, key: &Key, sink: &mut Findings) {
-    let message = format!("`{}` has no field `{}` to receive into", kind.name(), key.text);
+    let message =
+        format!("kind `{}` has no field `{}` that could receive a value", kind.name(), key.text);
     let names = kind.fields().iter().map(|field| field.name);
     let found = Diagnostic::error(key.span, message);
     sink.add_with_hint(found, || suggest(&key.text, names, "known fields"));
@@ -108,7 +109,8 @@ fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool 
     if !kind.places().contains(&field.name) {
         return true;
     }
-    let message = format!("`{}` of `{}` cannot be received", field.name, kind.name());
+    let message =
+        format!("field `{}` of kind `{}` cannot be set with `recv`", field.name, kind.name());
     let help = "set the path directly: quorate needs all paths in advance to order the resources";
     sink.add(Diagnostic::error(key.span, message).with_help(help));
     false
@@ -121,7 +123,7 @@ fn fits(kind: &Kind, field: &FieldDef, sender: &Sender<'_>, sink: &mut Findings)
         return true;
     }
     let message = format!(
-        "`{}` of `{}` takes {}; `{}` of `{}` is {}",
+        "field `{}` of `{}` takes {}, but the sent value `{}` of `{}` is {}",
         field.name,
         kind.name(),
         words(field.ty),

@@ -182,8 +182,13 @@ impl Draft {
     fn check_receives(&self, id: &ResourceId, export: Option<&Export>, sink: &mut Findings) {
         for one in self.receives.values() {
             if one.receive.from == *id {
-                let found = Diagnostic::error(one.from_span, format!("{id} receives from itself"));
-                sink.add(found.with_help("name another resource, which then runs first"));
+                let found = Diagnostic::error(
+                    one.from_span,
+                    format!("{id} cannot receive a value from itself"),
+                );
+                sink.add(
+                    found.with_help("name another resource as the sender; the sender runs first"),
+                );
             } else if export.is_some() {
                 let message = format!("{id} is exported, but received values cannot be exported");
                 let found = Diagnostic::error(one.span, message);
@@ -214,7 +219,7 @@ impl Draft {
         if let (true, Some(at)) = (hidden, self.ready) {
             let message =
                 "`when: ready` has no effect: a hidden resource does not run on this host";
-            sink.add(Diagnostic::error(at, message).with_help("remove `when`, or `hidden`"));
+            sink.add(Diagnostic::error(at, message).with_help("remove `when` or `hidden`"));
         }
         exported.then(|| Export { hidden, terms: self.terms_of(hidden) })
     }

@@ -79,7 +79,7 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         let takes_all = |kind: &String, channel: &String| {
             earlier.iter().find_map(|one| match one {
                 CollectRule::Legacy { kind: taken, .. } => (taken == kind && channel == "default")
-                    .then(|| format!("the legacy rule for {kind}")),
+                    .then(|| format!("the short-form rule for {kind}")),
                 CollectRule::Full(one) => {
                     let all = one.last
                         && one.hosts.is_none()
@@ -115,10 +115,15 @@ fn superseded(rules: &[CollectRule], sink: &mut Findings) {
         let CollectRule::Legacy { kind, pattern: Some(pattern), span } = rule else { continue };
         let (wins, at) = *last.entry(kind).or_insert((pattern, *span));
         if wins != pattern {
-            let message =
-                format!("XC11 legacy rules for {kind}: only the last pattern is used: {wins}");
+            let message = format!(
+                "XC11 several short-form rules for {kind} set `pattern`; only the last \
+                     pattern is used: {wins}"
+            );
             let found = Diagnostic::warning(*span, message).with_related(at, "this rule");
-            sink.add(found.with_help("mgmt's rules select by kind only; keep one per kind"));
+            sink.add(found.with_help(
+                "rules with only `kind` and `pattern` select by kind alone; \
+                 keep one such rule per kind",
+            ));
         }
     }
 }

@@ -69,10 +69,9 @@ fn rule(item: &Node, sink: &mut Findings) -> Option<PolicyRule> {
     let mut rule = PolicyRule { allow, hosts, kinds: all(), names: all(), channels: all() };
     if value.is_null() {
         let wrong = Diagnostic::error(key.span, format!("`{}` has no conditions", key.text));
-        sink.add(
-            wrong
-                .with_help("write `{}` for all exports, or add conditions such as `kinds: [file]`"),
-        );
+        sink.add(wrong.with_help(
+            "write `{}` to match all exports, or add conditions such as `kinds: [file]`",
+        ));
     }
     for Entry { key, value } in expect::map(value, "a rule", "of conditions", sink)? {
         let name = key.text.as_ref();

@@ -58,8 +58,10 @@ pub(crate) fn read(
         if is_id(&text) {
             id = text;
         } else {
-            let message =
-                format!("XC10 {id}: `rule` must have 1 to 63 letters, digits, `.`, `_` and `-`");
+            let message = format!(
+                "XC10 {id}: `rule` must have 1 to 63 characters: letters, digits, `.`, \
+                     `_` and `-`"
+            );
             sink.add(Diagnostic::error(one.value.span, message));
         }
     }
@@ -188,7 +190,7 @@ impl<'a> Reader<'a> {
                 None => {
                     let found = Diagnostic::error(
                         value.span,
-                        format!("{lead}: `{text}` is not a value of `allow`"),
+                        format!("{lead}: `{text}` is not a valid value for `allow`"),
                     );
                     let known = Consent::ALL.map(Consent::as_str);
                     self.sink.add_with_hint(found, || suggest(&text, known, "known values"));
@@ -263,8 +265,11 @@ impl<'a> Reader<'a> {
 
     fn directory(&mut self, key: &str, value: &Node) -> Option<String> {
         let text = scalar::text(key, value, self.sink)?;
-        if !text.starts_with('/') || !text.ends_with('/') || text.split('/').any(|one| one == "..")
-        {
+        if text.split('/').any(|one| one == "..") {
+            self.say(value.span, format!("`{key}` must not contain `..`"));
+            return None;
+        }
+        if !text.starts_with('/') || !text.ends_with('/') {
             self.say(
                 value.span,
                 format!("`{key}` must be an absolute directory that ends in \"/\""),
@@ -465,12 +470,12 @@ impl<'a> Reader<'a> {
         for kind in made {
             if kind.power() == Power::Powerful {
                 if !rule.allow.contains(&Consent::Power) {
-                    self.say(rule.span, format!("{} needs allow: [power]", kind.name()));
+                    self.say(rule.span, format!("kind {} needs `allow: [power]`", kind.name()));
                 } else if !select::chooses_hosts(&rule.filter) {
                     self.say(
                         rule.span,
-                        "this kind can take over a host; name the trusted hosts in `where`, \
-                         such as `host: web1`",
+                        "an export of this kind can take control of this host; name the trusted \
+                         hosts in `where`, such as `host: web1`",
                     );
                 }
             }
@@ -479,22 +484,31 @@ impl<'a> Reader<'a> {
                 _ => false,
             });
             let into = has("into") && kind.name() == "file";
-            if !kind.places().is_empty() && !placed && !into && !has("within") {
-                self.say(
-                    rule.span,
-                    format!(
-                        "{} needs a directory; set `within`, `into` or `set.path`",
-                        kind.name()
-                    ),
-                );
+            if !placed && !into && !has("within") {
+                self.needs_directory(rule, kind);
             }
         }
+    }
+
+    /// Reports a rule that does not limit the paths of `kind`. Kinds without a path need no limit.
+    fn needs_directory(&mut self, rule: &FullRule, kind: &Kind) {
+        let Some(place) = kind.places().first() else { return };
+        let (keys, fields) = match (&rule.gather, kind.name()) {
+            (Some(_), _) => ("`within`", "gather"),
+            (None, "file") => ("`within` or `into`", "set"),
+            (None, _) => ("`within`", "set"),
+        };
+        let advice = format!("set {keys}, or start `{fields}.{place}` with a fixed directory");
+        self.say(
+            rule.span,
+            format!("the rule must limit where it writes a `{}`; {advice}", kind.name()),
+        );
     }
 
     /// Checks a rule that removes resources whose exports were withdrawn.
     fn removes(&mut self, rule: &FullRule, made: &[&Kind]) {
         if !rule.allow.contains(&Consent::Remove) {
-            self.say(rule.span, "`gone: remove` needs allow: [remove]");
+            self.say(rule.span, "`gone: remove` needs `allow: [remove]`");
         }
         if rule.gather.is_some() {
             self.say(rule.span, "`gone: remove` has no effect in a rule with `gather`");
@@ -502,7 +516,8 @@ impl<'a> Reader<'a> {
         for kind in made.iter().filter(|kind| kind.inverse(&Fields::new()).is_none()) {
             let able = self.kinds.iter().filter(|kind| kind.inverse(&Fields::new()).is_some());
             let able: Vec<&str> = able.map(|kind| kind.name()).collect();
-            let text = format!("`gone: remove` does not support {}, only", kind.name());
+            let text =
+                format!("`gone: remove` does not support kind {}; supported kinds:", kind.name());
             self.say(rule.span, format!("{text} {}", able.join(", ")));
         }
     }

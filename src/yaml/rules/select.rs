@@ -106,7 +106,12 @@ fn matcher(lead: &str, value: &Node, sink: &mut Findings) -> Option<Matcher> {
         }
         Data::Map(entries) => {
             let [Entry { key, value: inner }] = entries.as_slice() else {
-                return refuse(lead, "a matcher must be a map with one key", value, sink);
+                return refuse(
+                    lead,
+                    "this map must have exactly one key, such as `is`, `glob` or `regex`",
+                    value,
+                    sink,
+                );
             };
             let text = |sink: &mut Findings| scalar::text(&key.text, inner, sink);
             match key.text.as_ref() {

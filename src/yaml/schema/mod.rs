@@ -16,22 +16,39 @@ mod rules;
 
 /// The supported meta parameters: name, type and description.
 const META: [(&str, &str, &str); 12] = [
-    ("autoedge", "bool", "add automatic edges; default: true"),
+    (
+        "autoedge",
+        "bool",
+        "add automatic edges, which run a managed directory before the paths in it; default: true",
+    ),
     (
         "autogroup",
         "bool",
-        "can be grouped with similar resources; default: true; has no effect yet",
+        "has no effect yet; meant to allow grouping with similar resources; default: true",
     ),
-    ("burst", "int", "how many events may cause runs at once before `limit` delays them"),
+    ("burst", "int", "how many runs can start in quick succession before `limit` applies"),
     ("delay", "int", "milliseconds between a failed run and its retry"),
-    ("limit", "rate", "how many events per second may cause runs; default: no limit"),
+    (
+        "limit",
+        "rate",
+        "how many times per second an event, such as a file change, may trigger a \
+         run; default: no limit",
+    ),
     ("noop", "bool", "only check the resource, and change nothing"),
-    ("poll", "int", "seconds between two runs; 0 (the default) watches for changes instead"),
-    ("retry", "int", "how many times a failed run is retried; -1 retries until it succeeds"),
+    (
+        "poll",
+        "int",
+        "seconds between runs; with 0 (the default), the agent watches for changes instead",
+    ),
+    ("retry", "int", "how many times a failed run is retried; -1 means no limit"),
     ("retryreset", "bool", "a successful run resets the retry count; default: true"),
     ("rewatch", "bool", "restart a failed resource whenever a new version of the graph is loaded"),
-    ("sema", "list", "locks to hold during a run: `NAME`, or `NAME:COUNT` for COUNT runs at once"),
-    ("timeout", "int", "the longest duration of one run in milliseconds"),
+    (
+        "sema",
+        "list",
+        "locks to hold during a run: `NAME`, or `NAME:COUNT` to let COUNT resources run at once",
+    ),
+    ("timeout", "int", "the time limit for one run, in milliseconds"),
 ];
 
 /// A number in a notation that exists in YAML 1.1 but not in 1.2.
@@ -227,7 +244,9 @@ fn edge_key(key: &str) -> Value {
         "name" => reference("text", "a name for the edge"),
         "from" => reference("end", "the resource that runs first"),
         "to" => reference("end", "the resource that runs after `from`"),
-        "notify" => reference("bool", "a change of `from` refreshes `to`"),
+        "notify" => {
+            reference("bool", "refresh the `to` resource when the `from` resource has changed")
+        }
         _ => Value::Null,
     }
 }

@@ -29,7 +29,11 @@ pub(super) fn matcher() -> Value {
     let one = |key: &'static str| match key {
         "in" => reference("texts", "one of these texts"),
         "exists" => reference("bool", "whether the label exists"),
-        "not" => reference("matcher", "negates a matcher; a missing label or field never matches"),
+        "not" => reference(
+            "matcher",
+            "the value must not match this pattern; a missing label or \
+             field never matches, even with `not`",
+        ),
         "is" => reference("name", "exactly this text"),
         "glob" => reference("name", "a pattern with `*`, `?`, `[a-c]` and `{a,b}`"),
         "regex" => reference("name", "a regular expression that matches the whole text"),
@@ -75,19 +79,21 @@ pub(super) fn term(key: &str) -> Value {
         "labels" => {
             json!({"$ref": "#/$defs/map", "description": "labels that collect rules can select by"})
         }
-        "set" => reference("set", "fields to change in the published copy; texts are templates"),
-        "only" => reference("texts", "fields to publish; default: all"),
-        "seal" => {
-            reference("texts", "fields to encrypt for the hosts in `to`, which must name each host")
+        "set" => {
+            reference("set", "fields to change in the published copy; string values are templates")
         }
+        "only" => reference("texts", "fields to publish; default: all"),
+        "seal" => reference(
+            "texts",
+            "fields to encrypt for the hosts in `to`; `to` must then list exact host names",
+        ),
         "lifetime" => json!({"type": ["string", "null"],
             "pattern": "^(session|permanent|[0-9]+[smhd])$",
-            "description": "when the export expires: `session` (when its host goes offline), \
-                `permanent` (never), or a duration such as `10m` (that long after its host went \
-                offline)"}),
+            "description": "how long the export stays after its host has gone offline: \
+                `session` (one minute, the default), `permanent`, or a duration such as `10m`"}),
         "when" => json!({"enum": ["ready", "declared", null],
             "description": "when to publish: `ready` (after the preceding resources have \
-                succeeded) or `declared` (immediately)"}),
+                succeeded, the default) or `declared` (immediately)"}),
         _ => Value::Null,
     }
 }
@@ -95,7 +101,9 @@ pub(super) fn term(key: &str) -> Value {
 fn wait() -> Value {
     let one = |key: &str| {
         let doc = match key {
-            "quiet" => "apply changes after this time without further changes, for example `300ms`",
+            "quiet" => {
+                "apply the changes when no export has changed for this long, for example `300ms`"
+            }
             _ => "the longest wait after the first change; default: ten times `quiet`",
         };
         json!({"type": "string", "pattern": "^[0-9]+(ms|[smhd])$", "description": doc})
@@ -113,13 +121,17 @@ fn rule_key(key: &str) -> Value {
     match key {
         "kind" => kinds,
         "channel" => channels,
-        "pattern" => {
-            reference("text", "mgmt's form of `into`, for rules with only `kind` and `pattern`")
+        "pattern" => reference(
+            "text",
+            "like `into`, for short-form rules, which have only `kind` and \
+                 `pattern` (as in mgmt)",
+        ),
+        "rule" => {
+            reference("text", "the name of the rule, used in messages and in `rule:ID` references")
         }
-        "rule" => reference("text", "the name of the rule in messages and references"),
         "hosts" => reference("hosts", "use the rule only on these hosts"),
         "self" => json!({"enum": ["include", "exclude", "only", null],
-            "description": "whether to select this host's own exports"}),
+            "description": "whether to select this host's own exports; default: `include`"}),
         "where" => reference("where", "conditions that exports must meet"),
         "final" => {
             reference("bool", "later rules skip the exports that this rule selects; default: true")
@@ -131,11 +143,17 @@ fn rule_key(key: &str) -> Value {
             json!({"anyOf": [{"type": "null"}, object(&["name"], name, &["name"])],
                 "description": "the name of the resource on this host"})
         }
-        "into" => reference("text", "the directory to put files in, instead of the exported one"),
-        "set" => reference("set", "fields to set; texts are templates"),
+        "into" => reference(
+            "text",
+            "the directory for collected files; it replaces the directory in the exported path",
+        ),
+        "set" => reference("set", "fields to set; string values are templates"),
         "unset" => reference("texts", "fields to remove"),
         "meta" => reference("meta", "meta parameters of the collected resources"),
-        "within" => reference("text", "the directory that paths must not leave"),
+        "within" => reference(
+            "text",
+            "the directory that must contain the paths of all collected resources",
+        ),
         "allow" => {
             let words = crate::spec::rule::Consent::ALL.map(|one| one.as_str());
             json!({"type": ["array", "null"], "items": {"enum": words},
@@ -143,20 +161,23 @@ fn rule_key(key: &str) -> Value {
                     and `line`), `remove`, `setid`, `local-source` or `unauthenticated`"})
         }
         "conflict" => {
-            json!({"description": "which export to use when hosts export different values",
+            json!({"description": "which export to use when hosts export different values; \
+                default: `hold`, which uses none of them",
             "anyOf": [{"enum": ["hold", "newest", null]},
-                object(&["prefer"], |_| reference("texts", "hosts by priority"), &["prefer"])]})
+                object(&["prefer"], |_| reference("texts", "the hosts whose exports win, highest priority first"), &["prefer"])]})
         }
         "gone" => json!({"enum": ["forget", "freeze", "remove", null],
-            "description": "what to do with a resource whose export was withdrawn"}),
+            "description": "what to do with a resource whose export was withdrawn; default: \
+                `forget`, which leaves the resource as it is"}),
         "expect" => {
             let one = |key: &str| match key {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",
-                    "description": "the largest sudden drop in the export count, such as `50%`"}),
+                    "description": "the largest allowed sudden drop in the number of exports, such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
-                    "description": "how long to ignore a drop above `max_drop`; default: `10m`"}),
-                "min" => reference("int", "the lowest number of exports"),
-                _ => reference("int", "the highest number of exports"),
+                    "description": "how long to keep the previous exports after a drop larger \
+                         than `max_drop`; default: `10m`"}),
+                "min" => reference("int", "the minimum number of exports"),
+                _ => reference("int", "the maximum number of exports"),
             };
             json!({"anyOf": [{"type": "null"},
                 object(&["hold", "max", "max_drop", "min"], one, &[])],
@@ -164,20 +185,27 @@ fn rule_key(key: &str) -> Value {
                     keeps its previous exports"})
         }
         "wait" => wait(),
-        "after" => {
-            reference("texts", "`KIND[NAME]` or `rule:ID` to run before the collected resources")
-        }
-        "before" => {
-            reference("texts", "`KIND[NAME]` or `rule:ID` to run after the collected resources")
-        }
-        "notify" => {
-            reference("texts", "like `before`, but a change also refreshes the listed resources")
-        }
+        "after" => reference(
+            "texts",
+            "the collected resources run after these resources (`KIND[NAME]`) \
+                 or rules (`rule:ID`)",
+        ),
+        "before" => reference(
+            "texts",
+            "the collected resources run before these resources (`KIND[NAME]`) \
+                 or rules (`rule:ID`)",
+        ),
+        "notify" => reference(
+            "texts",
+            "like `before`, but also refreshes the listed resources when a \
+                 collected resource changes",
+        ),
         "gather" => {
             json!({"type": ["object", "null"], "required": ["kind", "name"],
             "additionalProperties": {},
             "properties": {"kind": {"$ref": "#/$defs/kind"}, "name": {"$ref": "#/$defs/name"}},
-            "description": "make one resource from all exports, with this kind, name and fields"})
+            "description": "combine all selected exports into one resource; give its `kind`, \
+                 `name` and fields here"})
         }
         _ => Value::Null,
     }

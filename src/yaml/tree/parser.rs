@@ -284,7 +284,7 @@ impl<'a> Builder<'a> {
                 }
             }
             _ => {
-                let message = format!("`<<` merges a map or a list of maps, not {}", source.what());
+                let message = format!("`<<` needs a map or a list of maps, not {}", source.what());
                 self.sink.add(Diagnostic::error(source.span, message));
             }
         }

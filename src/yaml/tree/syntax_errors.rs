@@ -51,7 +51,7 @@ pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     match found {
         Some(found) => found,
         None if lines.last().is_some_and(tabbed) => {
-            plain.with_help("YAML is indented with spaces; there is a tab in this line")
+            plain.with_help("this line is indented with a tab; YAML allows only spaces")
         }
         None => plain,
     }
@@ -255,8 +255,8 @@ mod tests {
             ),
             (
                 "content\u{200b}: x",
-                "5: unknown key `content\\u{200b}` in `file`; did you mean `content`? There is a \
-                 zero-width space (U+200B) in it",
+                "5: unknown key `content\\u{200b}` in `file`; did you mean `content`? The text \
+                 contains a zero-width space (U+200B)",
             ),
         ] {
             assert_eq!(first(line), wanted, "{line:?}");

@@ -34,7 +34,10 @@ pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
     if let (Some(floor), Some(agent)) = (floor.spread, healed.spread) {
         let ratio = agent.median.as_secs_f64() / floor.median.as_secs_f64();
         let verdict = if agent.median < MEDIAN_MAX { "under" } else { "NOT under" };
-        println!("\nthe median is {ratio:.1} times the baseline, and {verdict} {MEDIAN_MAX:?}");
+        println!(
+            "\nthe median is {ratio:.1} times the baseline, and {verdict} the goal of \
+             {MEDIAN_MAX:?}"
+        );
     }
     Ok(if healed.lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -91,7 +91,10 @@ pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
         println!("{:10} {path:7}          {spread}", timing.name);
     }
     let verdict = if worst < EXCESS_MAX { "under" } else { "NOT under" };
-    println!("\nthe worst excess is {worst:.0?}, {verdict} {EXCESS_MAX:?}");
+    println!(
+        "\nthe longest time beyond the critical path is {worst:.0?}, {verdict} the goal of \
+         {EXCESS_MAX:?}"
+    );
     Ok(ExitCode::SUCCESS)
 }
 

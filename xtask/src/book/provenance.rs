@@ -161,9 +161,9 @@ pub(crate) fn current(library: &Library) -> Option<Stamp> {
 pub(crate) fn lacking(stamp: Option<&Stamp>, changed: bool) -> Option<String> {
     let again = "run cargo xtask book verify --no-cache";
     match stamp {
-        None => Some(format!("no full verify has run on this commit; {again}")),
+        None => Some(format!("the book has not been fully verified at this commit; {again}")),
         Some(stamp) if stamp.dirty => {
-            Some(format!("the last full verify ran with uncommitted changes; {again}"))
+            Some(format!("the last full verification ran with uncommitted changes; {again}"))
         }
         Some(_) if changed => {
             Some("files differ from the verified commit; commit or undo the changes".into())
@@ -242,7 +242,7 @@ mod tests {
         let dirty = Stamp { dirty: true, ..clean.clone() };
         assert_eq!(lacking(Some(&clean), false), None);
         for (stamp, changed, wanted) in [
-            (None, false, "has run on this commit"),
+            (None, false, "not been fully verified at this commit"),
             (Some(&dirty), false, "ran with uncommitted changes"),
             (Some(&clean), true, "differ from the verified commit"),
         ] {

@@ -62,7 +62,7 @@ pub(super) fn wrong(node: u8, printed: &str, attempts: &[Attempt]) -> Vec<String
                 Some(format!("h{node} ran deploy {name}, which was for h{on}"))
             }
             Some(_) if texts != [name.clone(), name.clone()] => {
-                Some(format!("h{node} ran a part of deploy {name}: {}", texts.join(" ")))
+                Some(format!("h{node} applied only part of deploy {name}: {}", texts.join(" ")))
             }
             Some(_) => None,
         }
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(wrong(1, other, &attempts), ["h1 ran deploy 1, which was for h2"]);
         let mixed = "/tmp/deploys/0:0\n/tmp/deploys/0:1\n/tmp/deploys/7:7\n";
         let found = wrong(1, mixed, &attempts);
-        assert_eq!(found[0], "h1 ran a part of deploy 0: 0 1");
+        assert_eq!(found[0], "h1 applied only part of deploy 0: 0 1");
         assert!(found[1].contains("deploy 7, which was never deployed"), "{found:?}");
     }
 

@@ -161,11 +161,15 @@ fn stale(ops: &[Op]) -> Vec<String> {
         }
         if op.counter().is_some_and(|seen| seen < counter) {
             let seen = op.counter().unwrap_or(0);
-            stale.push(format!("h{} read {seen} at {} us, after {counter}", op.node, op.begin));
+            stale.push(format!(
+                "stale read: h{} returned counter value {seen} at {} us, but an \
+                 earlier response had {counter}",
+                op.node, op.begin
+            ));
         } else if op.revision < revision {
             let seen = op.revision;
             let text = format!("h{} returned revision {seen} at {} us", op.node, op.begin);
-            stale.push(format!("{text}, after {revision}"));
+            stale.push(format!("{text}, but an earlier response had revision {revision}"));
         }
     }
     stale

@@ -175,7 +175,12 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.resume {
         let (there, _) = played()?;
         left.retain(|row| there.iter().all(|old| old.seed != row.seed));
-        println!("already run: {} of {}, see {}", there.len(), asked.len(), file.display());
+        println!(
+            "{} of {} schedules have already run; see {}",
+            there.len(),
+            asked.len(),
+            file.display()
+        );
     }
     side_by_side(&args, &Mutex::new(left.into_iter()), &folder, &file)?;
     let (rows, before) = played()?;

@@ -37,9 +37,10 @@ In total, the test injected {faults} while clients wrote and read.
 
 A schedule is a list of faults, generated from a random seed. A new fault follows about every
 two seconds, even if earlier faults are still active. Meanwhile, six clients write, read and
-increment a counter, each on any node that answers. At the end, all faults are repaired, and the
-responses that clients received are compared with the data in the store. Requests without a response
-do not count.
+increment a counter. Each client uses any node that answers. At the end, all faults are \
+repaired, and the
+responses that clients received are compared with the data in the store. The checks ignore \
+requests without a response.
 
 ",
         count = counted(rows.len(), "schedule"),
@@ -216,7 +217,7 @@ fn again(before: &[Row]) -> String {
     let all: String = before.iter().map(one).collect();
     match all.is_empty() {
         true => all,
-        false => format!("Repeated after a failure:\n\n{all}\n"),
+        false => format!("These schedules failed earlier and were run again:\n\n{all}\n"),
     }
 }
 
@@ -224,7 +225,11 @@ fn again(before: &[Row]) -> String {
 fn versions(rows: &[Row]) -> String {
     let mut all: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for row in rows.iter().filter(|row| !row.versions.is_empty()) {
-        let changed = if row.build.exact { "" } else { " with local changes, or another agent" };
+        let changed = if row.build.exact {
+            ""
+        } else {
+            " with local changes, or with a different agent binary"
+        };
         all.entry("commit").or_default().insert(format!("`{}`{changed}", row.build.commit));
         all.entry("run on").or_default().insert(row.day.clone());
         for (name, version) in &row.versions {
@@ -284,11 +289,12 @@ mod tests {
             "| 1 | 3 | 100 | 50 | 2 | 2.5 s | 3.0 s | 4.0 s | passed |",
             "| 4.0 s | write 1/7 was lost; h1 said 3   &lt;5> |",
             "- seed 2, on 2026-02-03: write 1/7 was lost",
-            "| commit | `c0ffee` with local changes, or another agent |\n| etcd | 3.5.1 |\n",
+            "| commit | `c0ffee` with local changes, or with a different agent binary |\n| etcd | \
+             3.5.1 |\n",
             "`cargo xtask chaos --seeds 1..3 --nodes 5 --for 60s --kinds kill --resume --report ",
         ] {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }
-        assert!(!markdown(&[played(1)], &[]).contains("Repeated after"));
+        assert!(!markdown(&[played(1)], &[]).contains("These schedules failed earlier"));
     }
 }

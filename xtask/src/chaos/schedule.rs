@@ -154,10 +154,10 @@ impl fmt::Display for Action {
             Action::Worsen(n, Bad::Delay(ms)) => write!(f, "delay h{n} by {ms} ms"),
             Action::Worsen(n, Bad::Rate(kbit)) => write!(f, "slow h{n} down to {kbit} kbit/s"),
             Action::Heal => f.write_str("heal"),
-            Action::Resize(n, size) => write!(f, "size {size} by h{n}"),
+            Action::Resize(n, size) => write!(f, "set size {size} via h{n}"),
             Action::Deploy(number, None) => write!(f, "deploy {number}"),
             Action::Deploy(number, Some(n)) => write!(f, "deploy {number} on h{n}"),
-            Action::Rollback(n) => write!(f, "roll back by h{n}"),
+            Action::Rollback(n) => write!(f, "roll back via h{n}"),
         }
     }
 }

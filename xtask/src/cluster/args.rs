@@ -338,7 +338,7 @@ pub(crate) struct Exec {
 Examples:
   cargo xtask cluster deploy examples/deploy/site
   cargo xtask cluster deploy examples/deploy/site --on h1 --message 'new motd'
-  cargo xtask cluster exec h1 -- quorate deploy status   each node's deploy
+  cargo xtask cluster exec h1 -- quorate deploy status   show each node's deploy
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
 Start the nodes with `cargo xtask cluster up --deploy DIR`, or they will ignore deploys.

@@ -283,7 +283,7 @@ async fn bring_up(
     let steps = plan::plan(&wanted, &listed).map_err(|c| c.into_error(&wanted.cluster))?;
     if steps.is_empty() {
         let nodes = counted(wanted.nodes.into(), "node");
-        ui.line("unchanged", &format!(" {nodes}, image and spec match"));
+        ui.line("unchanged", &format!(" {nodes} with the same image and options"));
         if global.json {
             println!(
                 "{}",
@@ -379,7 +379,7 @@ fn print_plan(
         println!("{}", serde_json::json!({"schema": 1, "cluster": wanted.cluster, "steps": lines}));
     } else if lines.is_empty() {
         let nodes = counted(wanted.nodes.into(), "node");
-        println!("unchanged  {nodes}, image and spec match");
+        println!("unchanged  {nodes} with the same image and options");
     }
     if !json {
         lines.iter().for_each(|line| println!("would {line}"));

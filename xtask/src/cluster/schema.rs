@@ -196,7 +196,7 @@ pub(super) fn differs(schema: &Value, value: &Value, place: &str) -> Option<Stri
     if let Some(all) = schema["enum"].as_array()
         && !all.contains(value)
     {
-        return wrong(format!("{value} is none of {}", schema["enum"]));
+        return wrong(format!("{value} is not one of {}", schema["enum"]));
     }
     if !schema["type"].is_null() && !typed(&schema["type"], value) {
         return wrong(format!("{value} is not of type {}", schema["type"]));
@@ -286,6 +286,6 @@ mod tests {
         }
         let mut bad = good;
         bad["faults"][0]["fault"] = json!("flood");
-        assert!(differs(&schema, &bad, "x").unwrap().contains("\"flood\" is none of"));
+        assert!(differs(&schema, &bad, "x").unwrap().contains("\"flood\" is not one of"));
     }
 }

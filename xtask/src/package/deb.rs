@@ -69,7 +69,7 @@ Depends: libc6 (>= {c_library}), libgcc-s1, init-system-helpers
 Suggests: etcd-server
 Section: admin
 Priority: optional
-Description: agent that keeps a host as a YAML file describes it
+Description: agent that keeps a host in the state described in a YAML file
  The agent applies a graph of resources (files, commands and others) and watches
  the result: a deleted or edited file is restored within a second.
  .

@@ -112,7 +112,7 @@ pub(super) fn check_rust_version(manifest: &str, readme: &str) -> Vec<Finding> {
     vec![Finding::new(
         "README.md",
         0,
-        format!("does not say `Rust {version}`, as `Cargo.toml` does"),
+        format!("must mention `Rust {version}`, the `rust-version` in `Cargo.toml`"),
     )]
 }
 

@@ -110,14 +110,19 @@ pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
                 found.push(Finding::new(PAGE, row.line, format!("there is no module `{name}`")));
             }
             for used in row.may_use.iter().filter(|used| !rows.contains_key(*used)) {
-                let message = format!("`{name}` may use `{used}`, which has no row");
+                let message = format!(
+                    "the row of `{name}` lists `{used}` as a dependency, but \
+                     `{used}` has no row in the module table"
+                );
                 found.push(Finding::new(PAGE, row.line, message));
             }
         }
         for name in modules.iter().filter(|name| !name.is_empty() && !name.contains("::")) {
             if !rows.contains_key(name) {
-                let message =
-                    format!("`{name}` of `{prefix}` has no row; add one with its dependencies");
+                let message = format!(
+                    "module `{name}` in `{prefix}` is missing from the module table; add \
+                         a row with its dependencies"
+                );
                 found.push(Finding::new(PAGE, 0, message));
             }
         }
@@ -259,7 +264,8 @@ mod tests {
         let found = messages(check_page(&read(SAMPLE), &sources));
         let expected = [
             "ARCHITECTURE.md:6: there is no module `b::deep`",
-            "ARCHITECTURE.md: `c` of `src/` has no row; add one with its dependencies",
+            "ARCHITECTURE.md: module `c` in `src/` is missing from the module table; add a row \
+             with its dependencies",
         ];
         assert_eq!(found, expected);
     }

@@ -62,7 +62,7 @@ pub(super) fn check(metadata: &Metadata, permissions: &Permissions) -> Vec<Findi
         let excepted = permissions.exceptions.contains_key(&package.name);
         if !excepted && !permitted(licence, &permissions.licences) {
             let message = format!(
-                "the licence of `{}` {}, {licence}, is not in {PERMISSIONS}",
+                "`{}` {} has the licence {licence}, which {PERMISSIONS} does not allow",
                 package.name, package.version
             );
             found.push(Finding::new("Cargo.lock", 0, message));
@@ -79,12 +79,14 @@ pub(super) fn check(metadata: &Metadata, permissions: &Permissions) -> Vec<Findi
         }
     }
     for name in permissions.exceptions.keys().filter(|name| !versions.contains_key(name.as_str())) {
-        let message = format!("`{name}` is no longer a dependency; remove it");
+        let message = format!("`{name}` is no longer a dependency; remove it from `exceptions`");
         found.push(Finding::new(PERMISSIONS, 0, message));
     }
     for name in permissions.duplicates.keys() {
         if versions.get(name.as_str()).is_none_or(|versions| versions.len() < 2) {
-            let message = format!("`{name}` is no longer duplicated; remove it");
+            let message = format!(
+                "`{name}` is no longer used in several versions; remove it from `duplicates`"
+            );
             found.push(Finding::new(PERMISSIONS, 0, message));
         }
     }

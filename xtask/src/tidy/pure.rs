@@ -40,7 +40,7 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
             || ENDS.iter().any(|words| parts.ends_with(words));
         if forbidden {
             let message = format!(
-                "a pure module must not use `{}`; let the caller pass the value in",
+                "a pure (I/O-free) module must not use `{}`; let the caller pass the value in",
                 parts.join("::")
             );
             found.push(Finding::new(&source.path, named.line, message));

@@ -37,8 +37,9 @@ pub(super) struct Named {
 impl Source {
     /// Parses a file. If it is not valid Rust, the error names the line.
     pub(super) fn parse(path: &str, text: &str) -> Result<Source, String> {
-        let tree = syn::parse_file(text)
-            .map_err(|error| format!("not parsed: {error} (line {})", error.span().start().line))?;
+        let tree = syn::parse_file(text).map_err(|error| {
+            format!("cannot parse the file: {error} (line {})", error.span().start().line)
+        })?;
         let module = module_of(path);
         let is_test = module.is_none() || has_test_attribute(&tree.attrs);
         let mut tests = TestLines::default();
@@ -330,7 +331,7 @@ fn f(x: crate::e::X) { println!(\"{}\", [crate::g::h()][0]); super::i(); self::j
     #[test]
     fn syntax_error_is_reported_with_its_line() {
         let error = Source::parse("src/x.rs", "fn f( {").err().expect("it is no Rust");
-        assert!(error.starts_with("not parsed"), "{error}");
+        assert!(error.starts_with("cannot parse the file"), "{error}");
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(super) fn check(source: &Source) -> Vec<Finding> {
     for (index, line) in source.text.lines().enumerate() {
         let columns = line.chars().count();
         if columns > COLUMNS {
-            let message = format!("{columns} columns, {COLUMNS} are permitted");
+            let message = format!("the line has {columns} characters; the limit is {COLUMNS}");
             found.push(Finding::new(&source.path, index + 1, message));
         }
     }
@@ -38,7 +38,7 @@ impl Visit<'_> for Habits<'_> {
     fn visit_expr_method_call(&mut self, call: &syn::ExprMethodCall) {
         let line = call.method.span().start().line;
         if call.method == "unwrap" && !self.source.in_test(line) {
-            let message = "`unwrap` outside tests; handle it, or use `expect` with a reason";
+            let message = "`unwrap` outside tests; handle the error, or use `expect` with a reason";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         visit::visit_expr_method_call(self, call);
@@ -47,7 +47,8 @@ impl Visit<'_> for Habits<'_> {
     fn visit_attribute(&mut self, attribute: &syn::Attribute) {
         let line = attribute.span().start().line;
         if attribute.path().is_ident("allow") {
-            let message = "`allow`; use `#[expect]` with a reason, so rustc warns if it is unused";
+            let message = "replace `#[allow]` with `#[expect]` and a reason, so rustc warns when \
+                 it is no longer needed";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
         if attribute.path().is_ident("ignore") {
@@ -98,7 +99,14 @@ mod tests {
             ("fn f() {}", vec![(1, "does not begin with `//!`")]),
             ("//! For x.\nfn f() {\n a.unwrap();\n}", vec![(3, "`unwrap` outside tests")]),
             ("//! For x.\n#[test]\nfn f() { a.unwrap(); }", vec![]),
-            ("//! For x.\n#[allow(dead_code)]\nfn f() {}", vec![(2, "`allow`")]),
+            (
+                "//! For x.\n#[allow(dead_code)]\nfn f() {}",
+                vec![(
+                    2,
+                    "replace `#[allow]` with \
+                 `#[expect]` and a reason, so rustc warns when it is no longer needed",
+                )],
+            ),
             ("//! For x.\n#[test]\n#[ignore]\nfn f() {}", vec![(3, "a test that never runs")]),
         ] {
             let expected: Vec<(usize, String)> =
@@ -111,7 +119,7 @@ mod tests {
     fn columns_count_characters() {
         let line = |signs: usize| format!("//! For x.\n// {}\n", "é".repeat(signs));
         assert!(found(&line(97)).is_empty());
-        assert_eq!(found(&line(98)), [(2, "101 columns, 100 are permitted".to_owned())]);
+        assert_eq!(found(&line(98)), [(2, "the line has 101 characters".to_owned())]);
     }
 
     #[test]

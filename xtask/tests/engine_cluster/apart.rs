@@ -26,7 +26,10 @@ fn engine_repeated_cuts_leave_nothing_behind() {
     let before = (routes(&demo), rules(&demo));
     for round in 1..=rounds(2) {
         let text = demo.expect(0, &["partition", "h3", "--from", "h1,h2"]);
-        assert!(text.contains("checked   4 of 4 probes were lost"), "{round}: {text}");
+        assert!(
+            text.contains("checked   4 of 4 probes were blocked, as expected"),
+            "{round}: {text}"
+        );
         // Packets are dropped, so there is no error, only a timeout.
         let silent = "nc -w 1 h1 2380 </dev/null 2>&1";
         let text = demo.expect(1, &["exec", "h3", "--", silent]);

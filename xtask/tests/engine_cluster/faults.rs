@@ -39,7 +39,12 @@ fn engine_cut_survives_a_restart_and_heals() {
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let before = routes(&demo);
     let text = demo.expect(0, &["partition", "h3", "--from", "h1,h2"]);
-    assert!(text.contains("cut       h3 from h1, h2\nchecked   4 of 4 probes were lost"), "{text}");
+    assert!(
+        text.contains(
+            "cut       h3 from h1, h2\nchecked   4 of 4 probes were blocked, as expected"
+        ),
+        "{text}"
+    );
 
     until(&demo, 0, Duration::from_secs(15), &["exec", "h1", "--", &format!("{PUT} a 1")]);
     demo.expect(1, &["exec", "h3", "--", &format!("{PUT} a 2")]);
@@ -97,10 +102,13 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     assert!(faults.contains("h3    unplugged") && !faults.contains("not in force"), "{faults}");
 
     let text = demo.expect(5, &["restart", "h3"]);
-    assert!(text.contains("h3 is unplugged, and its agent does not start without"), "{text}");
+    assert!(
+        text.contains("h3 is unplugged from the network, and its agent cannot start without"),
+        "{text}"
+    );
 
     let healed = demo.expect(0, &["heal"]);
-    assert_eq!(healed, "healed    h3 is plugged in\nhealed    h1 and h3\n");
+    assert_eq!(healed, "healed    h3 is connected to the network again\nhealed    h1 and h3\n");
     until(&demo, 0, Duration::from_secs(30), &["status"]);
     TcpStream::connect(&client).unwrap();
     assert_eq!(plain(routes(&demo)), before);
@@ -121,7 +129,7 @@ fn engine_timed_cut_ends_by_itself() {
     demo.expect(0, &["up", "--nodes", "3", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
     let text = demo.expect(0, &["isolate", "h2", "--mode", "reject", "--for", "15s"]);
-    assert!(text.contains("cut       h2 from h1, h3, with an error, for 15s"), "{text}");
+    assert!(text.contains("cut       h2 from h1, h3, packets are rejected, for 15s"), "{text}");
     // This second partition of h2 has no duration, so it must remain when the first one ends.
     demo.expect(0, &["partition", "h2", "--from", "h3", "--one-way"]);
     let text = demo.expect(1, &["exec", "h2", "--", "nc -w 1 h1 2379 </dev/null"]);
@@ -203,7 +211,7 @@ fn engine_ineffective_cut_is_undone_and_exits_with_7() {
     // have no effect.
     meddle(&demo, "h1", &format!("ip addr add {}/32 dev lo", address.trim()));
     let text = demo.expect(7, &["partition", "h1", "--from", "h2", "--one-way"]);
-    assert!(text.contains("the cut had no effect: h1 reached h2; undone"), "{text}");
+    assert!(text.contains("the network cut had no effect and was undone: h1 reached h2"), "{text}");
     assert_eq!(routes(&demo), before);
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
 }
@@ -218,7 +226,7 @@ fn engine_ring_and_bridge_cut_distant_nodes() {
     let before = routes(&demo);
     let text = demo.expect(0, &["ring"]);
     assert!(text.contains("cut       h1 from h3\ncut       h2 from h4\n"), "{text}");
-    assert!(text.contains("checked   4 of 4 probes were lost"), "{text}");
+    assert!(text.contains("checked   4 of 4 probes were blocked, as expected"), "{text}");
     demo.expect(0, &["heal"]);
     let text = demo.expect(0, &["bridge", "h1"]);
     assert!(text.contains("cut       h2, h3 from h4\nchecked   4 of 4 probes"), "{text}");

@@ -39,7 +39,7 @@ fn engine_clusters_of_each_size_come_up_and_go_in_time() {
         let text = bounded(&format!("{nodes} nodes up"), *seconds, || demo.expect(0, &up));
         assert!(text.contains("3 of 3 voters, leader h"), "{text}");
         let text = bounded(&format!("{nodes} nodes again"), 1.0, || demo.expect(0, &up));
-        assert_eq!(text, format!("unchanged  {nodes} nodes, image and spec match\n"));
+        assert_eq!(text, format!("unchanged  {nodes} nodes with the same image and options\n"));
         bounded(&format!("{nodes} nodes down"), *gone, || demo.expect(0, &["down"]));
         assert_eq!(demo.left(), Vec::<String>::new());
     }

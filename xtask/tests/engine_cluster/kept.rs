@@ -20,7 +20,10 @@ fn engine_node_volumes_are_kept_until_removed() {
     assert!(demo.expect(0, &["ls"]).contains("stored"));
 
     let text = demo.expect(5, &["up", "--insecure"]);
-    assert!(text.contains("h1, h2, h3 left data behind; add --persist to use it"), "{text}");
+    assert!(
+        text.contains("volumes with old data of h1, h2, h3 exist; add --persist to reuse them"),
+        "{text}"
+    );
     demo.expect(0, &["gc"]);
     demo.expect(0, &up);
     let seen = demo.expect(0, &["exec", "h3", "--", &format!("ETCDCTL_API=3 {get}")]);

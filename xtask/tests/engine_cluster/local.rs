@@ -107,7 +107,7 @@ fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
     for part in ["127.0.", ".11:2379", "3 of 3 voters, leader h", "h3    voter"] {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
-    assert_eq!(demo.expect(0, &["up"]), "unchanged  3 nodes, image and spec match\n");
+    assert_eq!(demo.expect(0, &["up"]), "unchanged  3 nodes with the same image and options\n");
     let ls = demo.run("auto", &["ls"]);
     assert!(String::from_utf8_lossy(&ls.stdout).contains("plain  3/3"), "{ls:?}");
 

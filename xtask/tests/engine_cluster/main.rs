@@ -162,7 +162,7 @@ fn engine_cluster_is_created_repaired_and_removed() {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
     let start = Instant::now();
-    assert_eq!(demo.expect(0, &["up"]), "unchanged  3 nodes, image and spec match\n");
+    assert_eq!(demo.expect(0, &["up"]), "unchanged  3 nodes with the same image and options\n");
     assert!(start.elapsed() < Duration::from_secs(1), "unchanged took {:?}", start.elapsed());
 
     let text = demo.expect(0, &["status", "--json"]);

@@ -96,6 +96,6 @@ fn engine_a_cluster_shrinks_to_one_node_that_can_not_be_removed() {
     until(&demo, 0, Duration::from_secs(30), &["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h3"]);
     let text = demo.expect(5, &["node", "rm", "h3", "--force"]);
-    assert!(text.contains("h3 is the only node. Remove the cluster:"), "{text}");
+    assert!(text.contains("h3 is the only node. Remove the whole cluster instead:"), "{text}");
     assert!(text.contains("cargo xtask cluster --name "), "{text}");
 }

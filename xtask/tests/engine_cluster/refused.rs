@@ -153,8 +153,8 @@ fn engine_failed_up_shows_the_last_lines_of_a_node() {
     assert!(seconds.parse::<u64>().is_ok(), "{last}");
     assert_eq!(
         tail,
-        "h1 exited with 1, 0 of 1 voter. Last lines of h1 follow. Everything that was created is \
-         removed; use --keep-on-failure to keep it."
+        "h1 exited with 1, 0 of 1 voter. The last log lines of h1 follow. This command removes \
+         everything that it created, unless you pass --keep-on-failure."
     );
     assert_eq!(demo.left(), Vec::<String>::new());
 }
@@ -183,7 +183,12 @@ fn engine_impossible_faults_change_nothing() {
     let loss = &["loss", "h1", "--pct", "30"][..];
     let delay = &["delay", "h1", "--ms", "50", "--to", "h2"][..];
     for (program, fault, wanted) in [
-        ("true", loss, "loss was set on h1 but 0 of 200 probe packets were lost; rule removed."),
+        (
+            "true",
+            loss,
+            "the loss fault on h1 did not have the expected effect (0 of 200 probe \
+             packets were lost), so it was removed.",
+        ),
         (
             "true",
             delay,

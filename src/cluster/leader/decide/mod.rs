@@ -83,10 +83,10 @@ impl RemovalReason {
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
-            RemovalReason::Gone => "the agent of the new member does not run",
+            RemovalReason::Gone => "the agent of the new member is not running",
             RemovalReason::Leaving => "requested",
             RemovalReason::Silent => "the new member did not become ready in time",
-            RemovalReason::Stuck => "the new member does not catch up",
+            RemovalReason::Stuck => "the new member is not catching up with the leader",
         }
     }
 

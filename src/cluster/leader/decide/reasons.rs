@@ -68,7 +68,7 @@ fn nothing_goes(seen: &DecisionInput) -> Option<String> {
         return Some("the voters have no leader at the moment".into());
     }
     let (kind, host) = seen.ticket.as_ref()?;
-    Some(format!("waits for another change: {} {host}", kind.doing()))
+    Some(format!("waits for another membership change to finish ({} {host})", kind.doing()))
 }
 
 fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
@@ -82,7 +82,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
     let replaces = seen.voters.iter().any(|v| v.dead || v.leaving);
     match seen.learners.first() {
         _ if n >= usize::from(seen.desired) && !replaces => {
-            format!("spare, the cluster has its {}", counted(n, "voter"))
+            format!("stays a spare: the cluster already has {}", counted(n, "voter"))
         }
         Some(learner) if n < seen.target() || replaces => {
             format!("waits until {} has joined", learner.host)
@@ -98,20 +98,20 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
 /// Explains that a host stays a spare because it would make the number of voters even.
 fn odd_one(n: usize, desired: usize) -> String {
     let gain = match desired > n + 1 {
-        true => format!("; with one more host, {} can vote", n + 2),
+        true => format!("; with one more host, the cluster grows to {} voters", n + 2),
         false => String::new(),
     };
-    format!("spare, since {} voters tolerate no more failures than {n}{gain}", n + 1)
+    format!("stays a spare: {} voters would tolerate no more failures than {n} voters{gain}", n + 1)
 }
 
 fn of_barred(barred: &UnusableReason) -> String {
     match barred {
         UnusableReason::Quarantined { fails, why } => {
             let times = if *fails == 1 { "once".into() } else { format!("{fails} times") };
-            format!("waits before it tries again: it failed to join {times} ({why})")
+            format!("failed to join {times} ({why}); will retry after a delay")
         }
         UnusableReason::Excluded(excluded) => excluded.why().into(),
-        UnusableReason::Resting => "pauses before it joins".into(),
+        UnusableReason::Resting => "has asked for a delay before it joins".into(),
         UnusableReason::Leaving => "is leaving the cluster".into(),
         UnusableReason::Version { has, oldest } => {
             format!("has etcd {has}, which cannot join a cluster with etcd {oldest}")
@@ -133,10 +133,11 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
         return reason;
     }
     if seen.voters.len() >= seen.target() {
-        return "stays a learner: an even number of voters would not be safer".into();
+        return "stays a learner: an even number of voters would not raise the failure tolerance"
+            .into();
     }
     if !seen.can_promote() {
-        return "cannot vote yet: too few voters would answer".into();
+        return "cannot become a voter yet: too few voters answer for the larger quorum".into();
     }
     if learner.stable {
         "waits for its turn to become a voter".into()
@@ -155,7 +156,7 @@ fn of_voter(seen: &DecisionInput, voter: &Voter) -> Option<String> {
         _ => return None,
     };
     if n == 1 {
-        return Some("is the only voter and keeps the data".into());
+        return Some("cannot be removed: it is the only voter and holds the data".into());
     }
     if let Some(reason) = nothing_goes(seen) {
         return Some(format!("{wish} yet: {reason}"));

@@ -21,7 +21,7 @@ const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.
 const TOO_FEW: &str = "waiting for quorum: too few members answer";
-const NO_LEADER: &str = "waiting for quorum: this host's etcd knows no leader";
+const NO_LEADER: &str = "waiting for quorum: this host's etcd has no leader";
 const TAKEN_OUT: &str = "this member was removed from the cluster; data moved to archive/";
 
 impl Membership {

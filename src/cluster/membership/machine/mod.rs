@@ -40,7 +40,7 @@ pub(super) const FAILED: &str = "failed";
 pub(super) const DISK_LOST: &str = "disk-lost";
 
 /// Texts for the status.
-const LATE: &str = "its etcd did not find a leader in time";
+const LATE: &str = "this host's etcd did not find a leader in time";
 const TAKEN_BACK: &str = "the controller cancelled the join";
 const STAYS_OUT: &str = "this member was removed from the cluster and does not rejoin \
     (--no-rejoin); its old data is in archive/; start the agent without this flag to join as a \

@@ -211,16 +211,16 @@ pub(in crate::cluster::shell) async fn expect(agent: &Context, host: &str) -> Re
 fn obstacle(agent: &Context) -> Option<String> {
     if !agent.tls.by_authority() {
         return Some(
-            "this cluster has no CA of its own: create it with https:// addresses and without \
-             certificate files"
+            "this cluster has no CA of its own; a cluster has one only if it was created with \
+             https:// URLs and without certificate files"
                 .to_owned(),
         );
     }
     match agent.tls.holds_key() {
         true => None,
         false => Some(
-            "this host does not have the CA key; run this on a voter, see `quorate cluster \
-             status`"
+            "this host does not have the CA key; run this command on a voter (see `quorate \
+             cluster status`)"
                 .to_owned(),
         ),
     }

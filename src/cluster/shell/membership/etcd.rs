@@ -133,7 +133,10 @@ pub(crate) fn stranger(agent: &Context) -> String {
     let identity = agent.folder.identity();
     let show = |id: Option<u64>| id.map(show_id).unwrap_or_else(|| "none".into());
     let (cluster, member) = (show(identity.cluster_id), show(identity.member));
-    format!("another etcd answers at {}, not member {member} of cluster {cluster}", agent.own_url)
+    format!(
+        "an unexpected etcd answers at {} (expected member {member} of cluster {cluster})",
+        agent.own_url
+    )
 }
 
 /// Adds our own etcd to the endpoints of the store.

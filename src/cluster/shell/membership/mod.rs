@@ -318,11 +318,11 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
             if let (true, Some(etcd)) = (version, &agent.etcd.program) {
                 sentence = format!("etcd {} cannot join this cluster: {sentence}", etcd.version);
             }
-            let tried = if times > 1 { format!(" {times} times") } else { String::new() };
+            let tried = if times > 1 { format!(" (failed {times} times)") } else { String::new() };
             let log = agent.folder.path().join("etcd.log");
             Some(format!(
-                "{sentence}{tried}; the data is unchanged; see {}, fix the problem and restart the \
-                 agent, or wait for its next automatic retry",
+                "{sentence}{tried}; the data is unchanged; see {} and fix the problem; then \
+                 restart the agent, or wait until it retries",
                 log.display()
             ))
         }

@@ -97,7 +97,7 @@ fn known(agent: &Context) -> Vec<Url> {
 /// timeouts there.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
-        what: "cannot join a cluster with the state directory",
+        what: "cannot join the cluster using state directory",
         path: agent.folder.path().into(),
         source: std::io::Error::other(why),
     };
@@ -198,8 +198,9 @@ fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
 /// Prepares the state directory for joining as a member, after the controller has nominated this
 /// host.
 pub(crate) fn follow(agent: &Context, order: Option<&NominateRecord>) -> io::Result<()> {
-    let order =
-        order.ok_or_else(|| io::Error::other("the controller has not nominated this host"))?;
+    let order = order.ok_or_else(|| {
+        io::Error::other("the controller has not selected this host as a new member")
+    })?;
     fault::point("nominated");
     agent.folder.archive("stale")?;
     fault::point("archived");
@@ -257,11 +258,11 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
         };
         let why = match answer {
             Ok(true) => return,
-            Ok(false) => "this host has not claimed its name yet".to_owned(),
+            Ok(false) => "this host has not registered its name in the cluster yet".to_owned(),
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {
-            Phase::Joining => "cannot cancel the failed attempt to join yet, retrying",
+            Phase::Joining => "cannot cancel the failed join yet, retrying",
             _ => "the etcd data is unusable, and the other members cannot remove this member yet",
         };
         tell.silent(format!("{what}: {why}"));

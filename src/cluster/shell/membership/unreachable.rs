@@ -45,10 +45,12 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     // all, and an agent in a cluster listens only on loopback by default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         clauses.push(
-            "check that the agent there runs with --ideal-cluster-size and --client-urls".into(),
+            "check that the agent on the seed host runs with --ideal-cluster-size and \
+             --client-urls"
+                .into(),
         );
     } else if refused().next().is_some() {
-        clauses.push("check that the agent there runs with --ideal-cluster-size".into());
+        clauses.push("check that the agent on the seed host runs with --ideal-cluster-size".into());
     }
     // If all hosts list each other as seeds, no host creates the cluster.
     if seeds.len() > 1 && refused().count() == seeds.len() {

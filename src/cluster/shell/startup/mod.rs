@@ -173,7 +173,8 @@ impl Server {
         let newer = (program.version.major, program.version.minor) > (last.major, last.minor);
         let first = program.version.step_before(last).filter(|_| newer)?;
         Some(format!(
-            "{} is version {}, but etcd {last} wrote the data of this host; run etcd {first} first",
+            "{} is version {}, but this host's data is from etcd {last}, which is too old for a \
+             direct upgrade; upgrade to etcd {first} first",
             program.path.display(),
             program.version
         ))
@@ -281,10 +282,12 @@ fn agent(
     let system = |what, source| StartError::Io { what, path: folder.path().into(), source };
     let starter = match &config.child_program {
         Some(path) => path.clone(),
-        None => std::env::current_exe()
-            .map_err(|e| system("cannot find the quorate program for the agent in", e))?,
+        None => std::env::current_exe().map_err(|e| {
+            system("cannot find the path of the quorate program; state directory", e)
+        })?,
     };
-    let spawner = process::Spawner::start().map_err(|e| system("cannot start a thread for", e))?;
+    let spawner = process::Spawner::start()
+        .map_err(|e| system("cannot start a thread; state directory", e))?;
     let (program, missing) = match server {
         Server::Etcd(program) => (Some(program), None),
         Server::Never => (None, None),

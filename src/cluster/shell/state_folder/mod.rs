@@ -157,7 +157,7 @@ impl StateFolder {
     fn keep_unless(&self, known: impl Fn(&Path, &[u8]) -> bool) -> Result<(), StartError> {
         let path = self.path();
         fs::set_permissions(path, Permissions::from_mode(0o700))
-            .map_err(io_error("cannot make private", path))?;
+            .map_err(io_error("cannot set mode 0700 on", path))?;
         let (file, text) = (self.identity_file(), self.guard().render());
         if !known(&file, text.as_bytes()) {
             write_atomically(&file, text.as_bytes()).map_err(io_error("cannot write", &file))?;

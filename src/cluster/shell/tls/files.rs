@@ -46,7 +46,8 @@ impl Material {
 
     /// Whether a host that trusts the same CAs would accept the certificate for `name`.
     pub(super) fn check(&self, name: &str, now: u64) -> Result<(), Fault> {
-        let (cert, _) = self.own.as_ref().ok_or_else(|| Fault::Other("there is none".into()))?;
+        let (cert, _) =
+            self.own.as_ref().ok_or_else(|| Fault::Other("there is no certificate".into()))?;
         let chain = check::certificates(cert.as_bytes()).map_err(Fault::Other)?;
         let trusted = check::certificates(self.authority.as_bytes()).map_err(Fault::Other)?;
         let trusted = check::roots(&trusted).map_err(Fault::Other)?;

@@ -128,7 +128,7 @@ fn of_authority(
         None => authority::key().map_err(|why| failed(credentials, why))?,
     };
     if issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags)) {
-        tracing::warn!("the join token was created under a new CA: requesting a new certificate");
+        tracing::warn!("the join token belongs to a new CA; requesting a new certificate");
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
         issued = None;
     }

@@ -165,9 +165,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
-                tracing::warn!(
-                    "cannot enable the rule that only members may connect as peers: {why}"
-                );
+                tracing::warn!("cannot restrict peer connections to members: {why}");
             }
         }
     };

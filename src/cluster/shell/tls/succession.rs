@@ -113,7 +113,7 @@ async fn key_of(agent: &Context, record: &AuthorityRecord) -> Result<Secret, Str
         return Ok(key);
     }
     let key = authority_key::ask_for_key(agent, Some(&wanted)).await?;
-    let missing = || "the other members do not have the new key yet".to_owned();
+    let missing = || "the other members do not have the new CA key yet".to_owned();
     Some(key).filter(is_wanted).ok_or_else(missing)
 }
 
@@ -274,7 +274,7 @@ async fn begun(agent: &Context) -> Result<AuthorityRecord, String> {
     let (certificate, key) = authority::make(now_seconds())?;
     let public = authority::public(&key)?;
     let confirmed = current.confirm(&public, Validity::new(now_seconds(), AUTHORITY))?;
-    tls.set_next(key).map_err(|why| format!("the new key cannot be stored: {why}"))?;
+    tls.set_next(key).map_err(|why| format!("cannot store the new CA key: {why}"))?;
     let (by, at) = (agent.host.clone(), now_seconds());
     Ok(AuthorityRecord { v: keys::VERSION, stage: Stage::Trust, certificate, confirmed, by, at })
 }

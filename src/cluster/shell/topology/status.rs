@@ -272,7 +272,7 @@ async fn ask(
 fn note(stranger: Option<(String, u64)>, view: &ClusterView) -> Option<String> {
     if let Some((url, stranger)) = stranger {
         let stranger = show_id(stranger);
-        return Some(format!("{url} answers for another cluster ({stranger}) and is not used"));
+        return Some(format!("ignoring {url}: it belongs to another cluster ({stranger})"));
     }
     view.missing()
 }

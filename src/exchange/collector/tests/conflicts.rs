@@ -13,7 +13,8 @@ fn content(found: &Collection) -> Vec<&str> {
     found.resources.iter().map(|it| one(&it.fields)).collect()
 }
 
-const WANTED: &str = "XC01 file[motd]: web1, web2 differ in content; no change applied, rule motd";
+const WANTED: &str =
+    "XC01 file[motd]: the exports from web1, web2 differ in content; no change applied, rule motd";
 
 #[test]
 fn equal_exports_become_one_resource() {
@@ -65,7 +66,10 @@ fn with_local(local: &str, exports: Vec<Export>) -> Collection {
 fn local_resource_wins_over_export() {
     let found =
         with_local("{name: motd, path: /etc/motd, content: local}", vec![motd("web1", "1", 1)]);
-    assert_eq!(found.messages, ["XC02 file[motd]: local resource wins over web1, rule r"]);
+    assert_eq!(
+        found.messages,
+        ["XC02 file[motd]: the local resource overrides the export from web1, rule r"]
+    );
     assert!(found.resources.is_empty());
     let same =
         with_local("{name: motd, path: /etc/motd, content: \"1\"}", vec![motd("web1", "1", 1)]);
@@ -116,7 +120,7 @@ fn legacy_rules_of_a_kind_act_at_place_of_the_first() {
     let wanted = [("file[a]", "/etc/a"), ("file[b]", "/y/b")];
     assert_eq!(places(&found), wanted.map(|(id, path)| (id.to_owned(), path.to_owned())));
     let (_, warned) = yaml::parse(&format!("graph: g\n{rules}"));
-    let shadowed = "XC11 rule never: the legacy rule for file already collects every export that \
-        this rule selects";
+    let shadowed = "XC11 rule never: the short-form rule for file already collects every export \
+         that this rule selects";
     assert!(warned.iter().any(|one| one.message == shadowed), "{warned:?}");
 }

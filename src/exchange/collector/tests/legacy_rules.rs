@@ -207,7 +207,9 @@ fn invalid_pattern_takes_nothing_and_is_reported() {
 #[test]
 fn last_pattern_of_a_kind_wins_with_warning() {
     let exports = [export("h1", "a", &[("path", "/tmp/f")])];
-    let warned = ["XC11 legacy rules for file: only the last pattern is used: /y/"];
+    let warned = [
+        "XC11 several short-form rules for file set `pattern`; only the last pattern is used: /y/",
+    ];
     let (x, y) = (rule("file", "/x/"), rule("file", "/y/"));
     let cases: [(Vec<CollectRule>, &[&str]); 5] = [
         (vec![x.clone(), y.clone()], &warned),
@@ -230,8 +232,8 @@ fn legacy_rule_refuses_powerful_kinds() {
         let collection =
             collect(&[exec(from), export("h1", "/tmp/x", &[])], &[plain("exec"), plain("file")]);
         let wanted = format!(
-            "XC06 exec[x] from {from}: exec needs allow: [power], which only the full \
-             form of a rule can set; not applied"
+            "XC06 exec[x] from {from}: exec needs `allow: [power]`, which only the full form of a \
+             rule can set; not applied"
         );
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(ids(&collection), ["file[/tmp/x]"]);
@@ -268,7 +270,8 @@ fn legacy_rule_holds_conflicting_exports() {
     let exports =
         [motd("web2", "two"), motd("web1", "one"), export("web1", "/tmp/x", &[("content", "")])];
     let collection = collect(&exports, &[plain("file")]);
-    let wanted = ["XC01 file[motd]: web1, web2 differ in content; no change applied"];
+    let wanted =
+        ["XC01 file[motd]: the exports from web1, web2 differ in content; no change applied"];
     assert_eq!(ids(&collection), ["file[/tmp/x]"]);
     assert_eq!(collection.messages, wanted);
     assert!(collection.held[0].code.degrades());
@@ -294,7 +297,10 @@ fn legacy_rule_lets_local_resource_win() {
     let me = host("lb1");
     let collection = run(&exports, &[plain("file")], &me, &local, &[]);
     assert!(collection.resources.is_empty());
-    assert_eq!(collection.messages, ["XC02 file[motd]: local resource wins over web1"]);
+    assert_eq!(
+        collection.messages,
+        ["XC02 file[motd]: the local resource overrides the export from web1"]
+    );
     let equal = run(&exports[1..], &[plain("file")], &me, &local, &[]);
     assert_eq!(
         (equal.resources, equal.messages),
@@ -455,10 +461,10 @@ fn legacy_rule_refuses_reading_or_removing_local_files() {
     assert_eq!(
         collection.messages,
         [
-            "XC06 file[/x/d/] from h1: recurse may remove files of this host; \
-             needs allow: [remove], which only the full form of a rule can set; not applied",
-            "XC06 file[/x/f] from h1: source reads files of this host; \
-             needs allow: [local-source], which only the full form of a rule can set; not applied",
+            "XC06 file[/x/d/] from h1: `recurse` can remove files on this host, so it needs \
+             `allow: [remove]`, which only the full form of a rule can set; not applied",
+            "XC06 file[/x/f] from h1: `source` reads files on this host, so it needs `allow: \
+             [local-source]`, which only the full form of a rule can set; not applied",
         ]
     );
 }

@@ -226,6 +226,37 @@ fn gathered_resource_keeps_last_value_on_template_error() {
     assert!(held.messages[0].starts_with("XC05 file[up]: "), "{:?}", held.messages);
 }
 
+/// The messages of a rule that gathers five exports. The hosts in `unlabelled` export no `role`.
+fn messages_of_gather(template: &str, unlabelled: &[usize]) -> Vec<String> {
+    let gather = format!("{{kind: file, name: up, path: /srv/up, content: \"{template}\"}}");
+    let up = |n: usize| {
+        let labels: &[_] = if unlabelled.contains(&n) { &[] } else { &[("role", "web")] };
+        export(&format!("web{n}"), "kv[up]", labels, &[("value", "1")])
+    };
+    let rule = format!("collect:\n- {{rule: r, kind: kv, gather: {gather}}}\n");
+    site((1..=5).map(up).collect(), &rule).run().messages
+}
+
+#[test]
+fn gather_error_names_the_first_export_that_causes_it() {
+    let template = "{% for e in exports %}{{ e.labels.role }}{% endfor %}";
+    for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
+        let wanted = format!(
+            "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied, rule r",
+            unlabelled[0]
+        );
+        assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
+    }
+}
+
+#[test]
+fn gather_error_blames_no_export_for_a_label_of_this_host() {
+    let wanted = "XC05 file[up]: me.labels.dc is undefined; not applied, rule r";
+    assert_eq!(messages_of_gather("{{ me.labels.dc }}", &[]), [wanted]);
+    let in_loop = "{% for e in exports %}{{ me.labels.dc }}{% endfor %}";
+    assert_eq!(messages_of_gather(in_loop, &[]), [wanted]);
+}
+
 #[test]
 fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     let one = |n: usize| file("web1", &format!("f{n}"), &format!("/srv/f{n}"));

@@ -227,11 +227,12 @@ fn removing_rule_is_rejected_for_kinds_without_opposite() {
     let rule = |rest: &str| mistakes(&format!("collect:\n- {{rule: r, gone: remove, {rest}}}\n"));
     assert_eq!(
         rule("kind: file, within: /"),
-        ["XC10 rule r: `gone: remove` needs allow: [remove]"]
+        ["XC10 rule r: `gone: remove` needs `allow: [remove]`"]
     );
     assert_eq!(
         rule("kind: msg, allow: [remove, power], where: {host: a}"),
-        ["XC10 rule r: `gone: remove` does not support msg, only file, kv, line"]
+        ["XC10 rule r: `gone: remove` does not support kind msg; supported kinds: file, kv, \
+             line"]
     );
     assert_eq!(
         rule("kind: kv, allow: [remove], gather: {kind: file, name: x, path: /x/y}"),
@@ -462,7 +463,11 @@ fn own_exports_and_sealed_fields_are_not_kept_on_disk() {
          \"fields\":{\"path\":\"/srv/a\",\"state\":\"absent\"}}]}"
     );
     agent.site.me = ThisHost::new(host("web1"));
-    assert_eq!(agent.at(1).pending_removals, [], "this host exports it again after its start");
+    assert_eq!(
+        agent.at(1).pending_removals,
+        [],
+        "the rule excludes this host's own exports again after its start"
+    );
     for damaged in ["", "[]", "{\"v\":2,\"owed\":[]}", "{\"v\":1,\"owed\":[{}]}"] {
         assert_eq!(read_removals(damaged.as_bytes()), None, "{damaged}");
     }

@@ -55,7 +55,8 @@ fn first_matching_rule_takes_export_unless_not_last() {
     assert_eq!(ids(&files(a(), &both).run()), ["file[a]", "file[second]"]);
     let same = ["rule: r1, final: false", "rule: r2, set: {content: B}"];
     let found = files(a(), &same).run();
-    let wanted = "XC01 file[a]: web1 differs in content; no change applied, rules r1, r2";
+    let wanted =
+        "XC01 file[a]: the exports from web1 differ in content; no change applied, rules r1, r2";
     assert_eq!(found.messages, [wanted]);
     assert!(found.resources.is_empty());
 }
@@ -78,7 +79,8 @@ fn rule_keeps_only_fields_it_takes() {
 fn setuid_mode_needs_consent() {
     let setid = || export("web1", "file[a]", &[], &[("path", "/etc/a"), ("mode", "4755")]);
     let found = files(vec![setid()], &["rule: r"]).run();
-    let wanted = "XC06 file[a] from web1: mode 4755 needs allow: [setid]; not applied, rule r";
+    let wanted = "XC06 file[a] from web1: mode 4755 needs `allow: [setid]` in the rule; not \
+         applied, rule r";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
     // A literal value in the rule needs no `allow` entry, but a value from a label does.
@@ -93,13 +95,13 @@ fn reading_or_removing_local_files_needs_consent() {
     let with =
         |more: (&str, &str)| vec![export("web1", "file[a]", &[], &[("path", "/etc/a"), more])];
     let found = files(with(("source", "/etc/shadow")), &["rule: r"]).run();
-    let wanted = "XC06 file[a] from web1: source reads files of this host; \
-        needs allow: [local-source]; not applied, rule r";
+    let wanted = "XC06 file[a] from web1: `source` reads files on this host, so it needs `allow: \
+         [local-source]` in the rule; not applied, rule r";
     assert_eq!(found.messages, [wanted]);
     let found = files(with(("source", "/etc/shadow")), &["allow: [local-source]"]).run();
     assert_eq!(ids(&found), ["file[a]"]);
     let found = files(with(("state", "absent")), &["rule: r"]).run();
-    assert!(found.messages[0].contains("needs allow: [remove]"), "{:?}", found.messages);
+    assert!(found.messages[0].contains("needs `allow: [remove]`"), "{:?}", found.messages);
     assert_eq!(ids(&files(with(("state", "absent")), &["allow: [remove]"]).run()), ["file[a]"]);
 }
 

@@ -11,7 +11,8 @@ fn exec() -> Export {
 
 #[test]
 fn rule_for_files_needs_a_directory() {
-    let wanted = ["XC10 rule r: file needs a directory; set `within`, `into` or `set.path`"];
+    let wanted = ["XC10 rule r: the rule must limit where it writes a `file`; set `within` or \
+        `into`, or start `set.path` with a fixed directory"];
     assert_eq!(mistakes("collect:\n- {rule: r, kind: file}\n"), wanted);
     let open = "collect:\n- {rule: r, kind: file, set: {path: \"/{{ name }}\"}}\n";
     assert_eq!(mistakes(open), wanted, "the root directory does not confine a path");
@@ -23,17 +24,35 @@ fn rule_for_files_needs_a_directory() {
 }
 
 #[test]
+fn advice_for_a_missing_directory_fits_the_rule() {
+    for (rule, advice) in [
+        (
+            "kind: line, allow: [power], where: {host: h1}",
+            "`line`; set `within`, or start `set.file`",
+        ),
+        (
+            "kind: kv, gather: {kind: file, name: up}",
+            "`file`; set `within`, or start `gather.path`",
+        ),
+    ] {
+        let wanted = format!(
+            "XC10 rule r: the rule must limit where it writes a {advice} with a fixed directory"
+        );
+        assert_eq!(mistakes(&format!("collect:\n- {{rule: r, {rule}}}\n")), [wanted]);
+    }
+}
+
+#[test]
 fn rule_for_powerful_kind_needs_consent() {
     let found = mistakes("collect:\n- {rule: r, kind: exec, where: {host: deploy1}}\n");
-    assert_eq!(found, ["XC10 rule r: exec needs allow: [power]"]);
+    assert_eq!(found, ["XC10 rule r: kind exec needs `allow: [power]`"]);
 }
 
 #[test]
 fn rule_for_powerful_kind_needs_host_filter() {
-    let wanted = [
-        "XC10 rule r: this kind can take over a host; name the trusted hosts in `where`, such as \
-         `host: web1`",
-    ];
+    let wanted =
+        ["XC10 rule r: an export of this kind can take control of this host; name the trusted \
+         hosts in `where`, such as `host: web1`"];
     for open in [
         "rule: r",
         "rule: r, where: {host: \"*\"}",
@@ -61,12 +80,14 @@ fn rule_for_powerful_kind_needs_host_filter() {
 fn powerful_kind_needs_authenticated_exporter() {
     let mut site = site(vec![exec()], EXEC);
     let refused =
-        ["XC06 exec[x] from deploy1: the exporting host is not authenticated; not applied, rule r"];
+        ["XC06 exec[x] from deploy1: the exporting host is not authenticated (see `quorate \
+             cluster auth enable`); not applied, rule r"];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
-    let silent = ["XC06 exec[x] from deploy1: the export policy has no rule that allows exec; \
-         not applied, rule r"];
+    let silent =
+        ["XC06 exec[x] from deploy1: the export policy has no rule that allows kind exec \
+         (see `quorate exports policy`); not applied, rule r"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
     let names = HostSelector::Names(vec!["deploy*".into()]);
@@ -143,7 +164,10 @@ fn exports_of_decommissioned_host_are_ignored() {
     site.hosts.insert(host("web2"), info);
     let found = site.run();
     assert_eq!(ids(&found), ["file[a]"]);
-    assert_eq!(found.messages, ["XC14 file[b] from web2: its host is decommissioned; ignored"]);
+    assert_eq!(
+        found.messages,
+        ["XC14 file[b] from web2: the exporting host is decommissioned; ignored"]
+    );
 }
 
 #[test]
@@ -171,9 +195,10 @@ fn unchecked_rule_consents_to_nothing() {
     let mut site = site(vec![exec(), file("web1", "a", "/etc/a")], "");
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule.clone()))];
     let wanted = [
-        "XC04 file[a] from web1: the rule has no target directory; add `within`; \
-         not applied, rule r",
-        "XC06 exec[x] from deploy1: exec needs allow: [power]; not applied, rule r",
+        "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
+         applied, rule r",
+        "XC06 exec[x] from deploy1: kind exec needs `allow: [power]` in the rule; not applied, \
+         rule r",
     ];
     assert_eq!(site.run().messages, wanted);
     rule.name = Some("{{ nobody }}".to_owned());
@@ -202,12 +227,14 @@ fn gathered_resource_needs_same_consents() {
         format!("collect:\n- {{{head}, {gather}}}\n")
     };
     let exports = || vec![export("h9", "kv[k]", &[("m", "4755")], &[("value", "; evil")])];
-    let refused = ["XC06 exec[up]: exporting host h9 is not authenticated; not applied, rule r"];
+    let refused = ["XC06 exec[up]: exporting host h9 is not authenticated (see `quorate cluster \
+         auth enable`); not applied, rule r"];
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);
     let anybody = rule("power").replace("where: {host: h9}, ", "");
     assert!(mistakes(&anybody)[0].ends_with(
-        "this kind can take over a host; name the trusted hosts in `where`, such as `host: web1`"
+        "an export of this kind can take control of this host; name the trusted hosts in `where`, \
+         such as `host: web1`"
     ));
 
     let mode =
@@ -216,7 +243,7 @@ fn gathered_resource_needs_same_consents() {
         super::site(exports(), &format!("collect:\n- {{rule: r, kind: kv, {mode}}}\n")).run();
     assert_eq!(
         found.messages,
-        ["XC06 file[up]: mode 4755 needs allow: [setid]; not applied, rule r"]
+        ["XC06 file[up]: mode 4755 needs `allow: [setid]` in the rule; not applied, rule r"]
     );
 }
 

@@ -91,7 +91,7 @@ fn undefined_name_in_condition_skips_export() {
     let why = site.explain("c").steps;
     let wanted = ("rule r".to_owned(), "no: skipped: labels.role is undefined".to_owned());
     assert!(why.contains(&wanted), "{why:?}");
-    assert_eq!(site.explain("c").result, "nearest rule r failed at if");
+    assert_eq!(site.explain("c").result, "the condition `if` of rule r is not met");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn export_for_another_host_is_ignored() {
     only.to = HostSelector::Names(vec!["lb2".into()]);
     let mut site = files(vec![only], &["rule: r"]);
     let found = site.run();
-    assert_eq!(found.messages, ["XC14 file[a] from h1: not for lb1; ignored"]);
+    assert_eq!(found.messages, ["XC14 file[a] from h1: `to` does not include lb1; ignored"]);
     assert!(!found.held[0].code.degrades());
     site.me = ThisHost::new(host("lb2"));
     assert_eq!(names(&site.run()), ["a"]);

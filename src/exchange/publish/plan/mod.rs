@@ -294,7 +294,7 @@ impl Writer<'_> {
         let (value, body, bytes) = record::encode_apart(&export.kind, &record);
         if bytes.len() > BODY_BYTES_MAX {
             return Err(format!(
-                "it has {} bytes, the limit is {BODY_BYTES_MAX} bytes",
+                "the export has {} bytes; the limit is {BODY_BYTES_MAX} bytes",
                 bytes.len()
             ));
         }

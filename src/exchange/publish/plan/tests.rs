@@ -241,7 +241,7 @@ fn invalid_export_is_reported_and_others_are_published() {
     let plan = model.publish(&wanted, "s", 9);
     let codes: Vec<&str> = plan.messages.iter().map(|message| &message[..4]).collect();
     assert_eq!(codes, ["XE01", "XE01", "XE04", "XE02"]);
-    assert!(plan.messages[3].starts_with("XE02 file[large]: it has 167772"));
+    assert!(plan.messages[3].starts_with("XE02 file[large]: the export has 167772"));
     assert_eq!((plan.exports, shown(&model.roster)), (1, set(&wanted[..1])));
 }
 

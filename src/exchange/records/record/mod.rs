@@ -528,7 +528,7 @@ impl Seal {
             && (1..=HOSTS_MAX).contains(&self.keys.len())
             && self.keys.values().all(|key| key.len() <= KEY_BYTES_MAX);
         if !bounds || self.fields.contains(SEALED) {
-            return Err(broken("the list of encrypted fields and hosts is not valid"));
+            return Err(broken("the list of encrypted fields and their recipients is not valid"));
         }
         let named = |host: &String| match to {
             HostSelector::Names(names) => names.contains(host),
@@ -546,7 +546,7 @@ impl Seal {
             return broken("the encrypted fields of the record are missing");
         };
         if fields.keys().any(|name| self.fields.contains(name)) {
-            return broken("a field of the record is both encrypted and readable");
+            return broken("the record has the same field both encrypted and in plain text");
         }
         Content::Sealed(Arc::new(Sealed { open: fields, seal: self.clone(), bytes }))
     }
@@ -569,7 +569,7 @@ pub(crate) fn named_seal(
 ) -> Result<Seal, Content> {
     let seal = map.remove("seal").ok_or_else(|| broken("the record has no `seal`"))?;
     let seal: Seal = serde_json::from_value(seal)
-        .map_err(|_| broken("the list of encrypted fields and hosts is not valid"))?;
+        .map_err(|_| broken("the list of encrypted fields and their recipients is not valid"))?;
     seal.check(to)?;
     Ok(seal)
 }

@@ -244,7 +244,7 @@ async fn fragments_are_joined_in_order_and_a_missing_one_is_named() {
     assert_eq!(scene.go("f", &fields).await, Ok(Outcome::Unchanged), "no two lines become one");
     assert_eq!(scene.go("f", &fields).await, Ok(Outcome::Unchanged));
     let error = scene.go("f", &[("fragments", "~/parts")]).await.unwrap_err();
-    assert!(error.contains("is a directory; end it with a slash"), "{error}");
+    assert!(error.contains("is a directory; end its path with a slash"), "{error}");
 }
 
 #[tokio::test]

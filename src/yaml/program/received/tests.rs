@@ -66,12 +66,16 @@ fn a_written_edge_of_the_same_ends_keeps_its_notify() {
 #[test]
 fn each_mistake_is_named_where_it_stands() {
     let table = [
-        ("{tex: {kind: thing, name: a, key: text}}", 12, "`thing` has no field `tex`"),
+        ("{tex: {kind: thing, name: a, key: text}}", 12, "kind `thing` has no field `tex`"),
         ("{text: {kind: thin, name: a, key: text}}", 25, "unknown kind `thin`"),
         ("{text: {kind: thing, name: c, key: text}}", 38, "thing[c] is not declared"),
         ("{text: {kind: thing, name: a, key: txt}}", 46, "`thing` sends no `txt`"),
         ("{text: {kind: mute, name: m, key: text}}", 45, "`mute` sends no values"),
-        ("{text: {kind: thing, name: b, key: text}}", 38, "thing[b] receives from itself"),
+        (
+            "{text: {kind: thing, name: b, key: text}}",
+            38,
+            "thing[b] cannot receive a value from itself",
+        ),
         ("{text: {kind: thing, name: a, kee: text}}", 41, "unknown key `kee`"),
         ("{text: {kind: thing, name: a}}", 18, "`recv.text` has no `key`"),
         ("{text: a}", 18, "`recv.text` must be a map"),
@@ -91,7 +95,8 @@ fn a_value_of_another_type_than_the_field_is_refused() {
     let found = refused(&file("{number: {kind: thing, name: a, key: text}}"));
     assert_eq!(
         found[0].message,
-        "`number` of `thing` takes a whole number; `text` of `thing` is a text"
+        "field `number` of `thing` takes a whole number, but the sent value `text` of `thing` is \
+         a text"
     );
 }
 
@@ -128,7 +133,7 @@ fn paths_cannot_be_received() {
         );
         let (program, found) = crate::yaml::parse(&text);
         assert!(program.is_none());
-        let wanted = format!("`{field}` of `{kind}` cannot be received");
+        let wanted = format!("field `{field}` of kind `{kind}` cannot be set with `recv`");
         assert!(found.iter().any(|one| one.message == wanted), "{found:?}");
     }
 }

@@ -114,7 +114,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         let name = format!("A27 deploy to {count}");
         let after = agents.iter().zip(&stored).map(|(all, stored)| all.saturating_sub(*stored));
         let after = after.collect();
-        pair(&name, agents, least, "2 times the script");
+        pair(&name, agents, least, "2 times the baseline script");
         row(&format!("{name}, stored"), stored, "");
         row(&format!("{name}, then applied"), after, "");
         row(&format!("{name}, command ends"), ended, "");
@@ -220,12 +220,14 @@ pub(super) fn memory(bench: &Bench) -> anyhow::Result<()> {
     let took = start.elapsed().as_secs();
     std::thread::sleep(QUIET);
     let kept = hosts[0].gateway().count(KEYS[1], FAILED)?;
-    println!("A28 {MANY} deploys of 1 MiB in {took} s: {kept} are kept");
+    println!("A28 {MANY} deploys of 1 MiB in {took} s; the store keeps {kept}");
     for (((name, _), before), after) in looked.iter().zip(before).zip(used()?) {
         let [before, mapped] = [before.memory_kib, after.mapped_kib].map(|kib| kib >> 10);
         let after = after.memory_kib >> 10;
-        println!("A28 {name:5} of a voter: {before} -> {after} MiB, {mapped} MiB file-backed");
+        println!(
+            "A28 memory of a voter's {name:5} {before} -> {after} MiB, {mapped} MiB file-backed"
+        );
     }
-    ensure!(kept <= 50, "old deploys are not removed");
+    ensure!(kept <= 50, "old deploys were not removed from the store");
     Ok(())
 }

@@ -31,7 +31,7 @@ pub(super) fn second_agent(bench: &Bench) -> anyhow::Result<()> {
         ends.push(took);
         gaps.push(gap);
     }
-    row("A2 second agent, end", ends, "0.3 s");
+    row("A2 second agent exits", ends, "0.3 s");
     row("A2 largest write gap", gaps, "");
     Ok(())
 }
@@ -83,6 +83,6 @@ pub(super) fn orphans(bench: &Bench) -> anyhow::Result<()> {
             fs::read(&etcd).is_ok_and(|line| line.is_empty()) || !Path::new(&etcd).exists()
         })
     })?;
-    row("A22 agent KILL, etcd gone", ends, "1 s");
+    row("A22 agent kill to etcd exit", ends, "1 s");
     Ok(())
 }

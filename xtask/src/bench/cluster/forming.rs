@@ -57,8 +57,11 @@ pub(super) fn in_any_order(bench: &Bench) -> anyhow::Result<()> {
             }
         }
     }
-    row("A1 in any order, last start", figures, "none fails");
-    anyhow::ensure!(failed.is_empty(), "no cluster formed with the random seeds {failed:?}");
+    row("A1 form, random start order", figures, "none fails");
+    anyhow::ensure!(
+        failed.is_empty(),
+        "the cluster did not form in the rounds with random seeds {failed:?}"
+    );
     Ok(())
 }
 

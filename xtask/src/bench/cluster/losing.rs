@@ -103,7 +103,7 @@ fn settle(members: &[Gateway]) -> anyhow::Result<()> {
         let first = members.first().context("no hosts")?;
         until("a write", Instant::now(), FAILED, || first.accepts_writes(TRY))?;
         let known = || members.iter().all(|it| it.voters() == members.len() && it.serves(TRY));
-        until("all members know the voters", Instant::now(), FAILED, known)?;
+        until("waiting for all members to list all voters", Instant::now(), FAILED, known)?;
     }
     Ok(())
 }

@@ -97,21 +97,23 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     for ((name, id), before) in looked.iter().zip(before) {
         let now = Usage::of(*id)?;
         let percent = (now.cpu - before?.cpu).as_secs_f64() * 100.0 / spent.as_secs_f64();
-        let bar = if *name == "the controller" { "  bar 2 %" } else { "" };
+        let bar = if *name == "the controller" { "  goal: at most 2 %" } else { "" };
         println!("A25 {name:24} {percent:5.1} % of a core, {} KiB{bar}", now.memory_kib);
     }
     ensure!(claims()? == all, "some agents exited unexpectedly");
     let (before, killed) = (revision(&seed)?, Instant::now());
     hosts[all - 1].kill()?;
-    let gone = until("expiry of the claim", killed, ENDED, || claims().is_ok_and(|n| n < all))?;
+    let gone = until("expiry of the killed agent's host name", killed, ENDED, || {
+        claims().is_ok_and(|n| n < all)
+    })?;
     let events = revision(&seed)? - before;
     println!(
-        "A25 one agent killed: {events} event(s), its host name free after {:.1} s; {written} \
-         event(s) in {} s while idle",
+        "A25 one agent killed: {events} store write(s), its host name was free after {:.1} s; \
+         idle cluster: {written} write(s) in {} s",
         gone.as_secs_f64(),
         LOOK.as_secs()
     );
-    ensure!(events == 1, "the death of an agent caused {events} events, not one");
+    ensure!(events == 1, "the death of an agent caused {events} writes to the store instead of 1");
     ensure!(written == 0, "the idle cluster made {written} writes to the store");
     Ok(())
 }

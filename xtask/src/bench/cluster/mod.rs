@@ -134,7 +134,8 @@ fn row(name: &str, figures: Vec<Duration>, bar: &str) -> Option<Duration> {
     let count = figures.len();
     let spread = Spread::of(&figures);
     let text = spread.map_or_else(|| "nothing".to_owned(), |it| it.to_string());
-    println!("{name:28} {count:6} {text}  {bar}");
+    let goal = if bar.is_empty() { "" } else { "goal: " };
+    println!("{name:28} {count:6} {text}  {goal}{bar}");
     spread.map(|it| it.median)
 }
 
@@ -143,7 +144,11 @@ fn pair(name: &str, agents: Vec<Duration>, least: Vec<Duration>, bar: &str) {
     let ours = row(&format!("{name}, agents"), agents, bar);
     let least = row(&format!("{name}, script"), least, "");
     if let (Some(ours), Some(least)) = (ours, least) {
-        println!("{:28} {:.2} times the script", "", ours.as_secs_f64() / least.as_secs_f64());
+        println!(
+            "{:28} {:.2} times as long as the baseline script",
+            "",
+            ours.as_secs_f64() / least.as_secs_f64()
+        );
     }
 }
 

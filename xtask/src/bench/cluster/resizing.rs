@@ -39,14 +39,14 @@ pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
         gaps.push(gap);
         last.push(interrupt(&mut hosts[rest])?);
     }
-    row("A10 INT follower, end", follower, "3 s");
-    row("A10 INT leader, end", led, "3 s");
-    row("A10 INT last, end", last, "3 s");
+    row("A10 SIGINT, follower exits", follower, "3 s");
+    row("A10 SIGINT, leader exits", led, "3 s");
+    row("A10 SIGINT, last host exits", last, "3 s");
     row("A10 largest write gap", gaps, "0.3 s");
     let second = bench.times(|| hurried(bench, 2))?;
-    row("A10 second INT, end", second, "1.5 s");
+    row("A10 exit after 2nd SIGINT", second, "1.5 s");
     let third = bench.times(|| hurried(bench, 3))?;
-    row("A10 third INT, end", third, "0.2 s");
+    row("A10 exit after 3rd SIGINT", third, "0.2 s");
     Ok(())
 }
 
@@ -140,8 +140,8 @@ pub(super) fn rolling(bench: &Bench) -> anyhow::Result<()> {
             took.push(start.elapsed());
             gaps.push(gap);
         }
-        row(&format!("A11 roll {size}, end"), took, "");
-        row(&format!("A11 roll {size}, write gap"), gaps, "0.5 s");
+        row(&format!("A11 restart {size}, total"), took, "");
+        row(&format!("A11 restart {size}, write gap"), gaps, "0.5 s");
     }
     Ok(())
 }

@@ -83,13 +83,16 @@ pub(super) fn under_faults(bench: &Bench) -> anyhow::Result<()> {
         seed.voters() == 3 && seed.serves(FAILED)
     })?;
     let kept = seed.count(HISTORY, FAILED)?;
-    println!("A26 soak: {count} faults in {} s, {kept} changes kept", start.elapsed().as_secs());
+    println!(
+        "A26 soak: {count} faults in {} s, {kept} entries in the store's history",
+        start.elapsed().as_secs()
+    );
     let mut grown = kept > KEPT;
     for (name, of) in ["voter", "client"].into_iter().zip(&samples) {
         let (early, late) = ends(of).context("at least 4 faults are needed; increase --for")?;
         println!(
-            "A26 agent of a {name:7} memory {:6} -> {:6} KiB (bar {FLAT} %)  open files {} -> {} \
-             (no growth)",
+            "A26 agent of a {name:7} memory {:6} -> {:6} KiB (may grow {FLAT} %)  open files {} \
+             -> {} (should not grow)",
             early.memory, late.memory, early.files, late.files
         );
         grown |= late.memory * 100 > early.memory * (100 + FLAT);

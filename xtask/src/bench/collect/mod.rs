@@ -115,7 +115,11 @@ fn percentiles(all: &[Duration]) -> anyhow::Result<String> {
     let ranks = [0, 10, 25, 50, 75, 90, 99, 100];
     let all_of: anyhow::Result<Vec<String>> =
         ranks.iter().map(|percent| rank(all, *percent).map(number)).collect();
-    Ok(format!("of {}: min, p10, 25, 50, 75, 90, 99, max {}", all.len(), all_of?.join(" ")))
+    Ok(format!(
+        "{} samples; min, p10, p25, p50, p75, p90, p99, max: {}",
+        all.len(),
+        all_of?.join(" ")
+    ))
 }
 
 impl Bench {

@@ -134,7 +134,7 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let mut hosts = simulated(&members)?;
     let (all, cold) = collectors(bench, &members.urls(), count)?;
     let ours = rank(&[cold], 50)?;
-    let also = format!("until one agent has read {} exports and collected one", HOSTS * EACH);
+    let also = format!("time until one agent has read {} exports and collected one", HOSTS * EACH);
     bench.add(Row { scenario: "G14 cold", n: 1, unit: "ms", ours, also, ..Row::default() });
     bench.add(idle(&members, count)?);
     let busy = || {

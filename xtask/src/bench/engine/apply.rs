@@ -212,7 +212,7 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
         unit: "calls",
         ours,
         limit: Some(limit),
-        also: format!("per file, between {} and {} files", CALLS[0], CALLS[1]),
+        also: format!("per additional file, from {} to {} files", CALLS[0], CALLS[1]),
         ..Row::default()
     };
     let rows = vec![row("S1 calls", each(0), 4.0), row("S2 calls", each(1), 4.0)];
@@ -252,7 +252,11 @@ fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
         ours: at(0, part),
         peers: peers.iter().enumerate().map(|(i, tool)| (tool.name, at(i + 1, part))).collect(),
         limit: bare.filter(|_| part == 0),
-        also: if part == 0 { "limit: a process that does nothing".into() } else { String::new() },
+        also: if part == 0 {
+            "the limit is the run time of /bin/true".into()
+        } else {
+            String::new()
+        },
     });
     let rows = rows.collect();
     plan.add(rows);

@@ -208,7 +208,12 @@ pub(super) fn idle(
     Ok(vec![
         row("S9 wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
         row("S9 memory", "MiB", mib, "the whole process".to_owned()),
-        row("S9 each", "KiB", each, format!("per file after the first {fewer}, without YAML")),
+        row(
+            "S9 each",
+            "KiB",
+            each,
+            format!("per file after the first {fewer}, not counting the YAML text"),
+        ),
         row("S9 instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
     ])
 }

@@ -93,7 +93,10 @@ fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
             Mode::Run => {}
             Mode::Start(name) => {
                 if let Some(before) = running.insert(name, &block.at) {
-                    wrong(format!("`{name}` is still running; it was started at {before}"));
+                    wrong(format!(
+                        "background command `{name}`, started at {before}, is still \
+                         running; stop it first or use another name"
+                    ));
                 }
             }
             Mode::Stop { name, .. } => {
@@ -151,10 +154,10 @@ fn block(
     }
     let mark: String = source.lines[open].chars().take_while(|c| *c == '`' || *c == '~').collect();
     if close <= open || !source.lines[close].starts_with(&mark) {
-        return one("the fence is not closed");
+        return one("the code block is not closed");
     }
     if source.at(close).file != at.file {
-        return one("the fence ends in another file");
+        return one("the code block ends in another file");
     }
     Reader { source, at: &at, attributes, open, close, problems: Vec::new() }
         .read(language)

@@ -102,7 +102,7 @@ fn every_mistake_is_reported_with_its_line() {
         (block("node=h1 id=a caption=x", "$ ls"), "`caption` has no meaning in this block"),
         (block("norun", "$ ls"), "`norun` needs `reason="),
         ("```console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
-        ("```console {node=h1 id=a}\n$ ls\n".into(), "c.md:2: the fence is not closed"),
+        ("```console {node=h1 id=a}\n$ ls\n".into(), "c.md:2: the code block is not closed"),
         ("- x\n  ```console {node=h1 id=a}\n  $ ls\n  ```\n".into(), "in the first column"),
         ("```yaml {file=a.yaml}\nx: 1\n```\n".into(), "the body of a `file` block must be empty"),
         ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` needs `node=`"),

@@ -100,7 +100,10 @@ pub(crate) fn check(
     let found = search(&mut tab, library, &pages, &base, &mut wrong)?;
     if wrong.is_empty() {
         let (pages, views) = (pages.len(), VIEWS.len());
-        println!("browser {pages} pages in {views} views, {blocks} blocks as recorded; {found}");
+        println!(
+            "browser checked {pages} pages in {views} views; {blocks} blocks match their \
+             records; {found}"
+        );
     }
     Ok(wrong)
 }

@@ -62,7 +62,7 @@ impl Programs {
             return program.wrong(&words).or(inner);
         }
         if let Some(whole) = self.shortened(code).or_else(|| alone(code, named)) {
-            return Some(format!("the text names `{code}` without its program; write `{whole}`"));
+            return Some(format!("`{code}` is not a full command; write `{whole}`"));
         }
         let flag = code.split([' ', '=']).next().filter(|word| word.starts_with("--"))?;
         if flag.len() < 3
@@ -204,7 +204,7 @@ mod tests {
             ":7: the text names --hostnam, but there is no such flag of `run`; did you mean \
              --hostname?",
             ":8: the text names runn, but there is no such subcommand; did you mean run?",
-            "`cluster size 3` without its program; write `quorate cluster size 3`",
+            "`cluster size 3` is not a full command; write `quorate cluster size 3`",
             ":10: the text names yamll, but there is no such subcommand; did you mean yaml?",
         ];
         assert_eq!(seen.len(), parts.len(), "{seen:#?}");
@@ -226,7 +226,7 @@ mod tests {
         ];
         assert_eq!(seen.len(), wanted.len(), "{seen:#?}");
         for (seen, (short, whole)) in seen.iter().zip(wanted) {
-            assert!(seen.ends_with(&format!("`{short}` without its program; write `{whole}`")));
+            assert!(seen.ends_with(&format!("`{short}` is not a full command; write `{whole}`")));
         }
     }
 

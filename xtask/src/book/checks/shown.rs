@@ -71,7 +71,7 @@ pub(crate) fn differing(
 fn unlike(wanted: &Text, there: &Text) -> Option<String> {
     if wanted.id != there.id {
         let id = there.id.as_deref().unwrap_or("a block without a name");
-        return Some(format!("is not where it belongs; found {id} instead"));
+        return Some(format!("is not at its expected position on the page; found {id} there"));
     }
     if !there.place.contains(&wanted.place) {
         return Some(format!("has the heading `{}`, expected `{}`", there.place, wanted.place));
@@ -84,7 +84,7 @@ fn unlike(wanted: &Text, there: &Text) -> Option<String> {
     let same = wanted.iter().zip(&there).take_while(|(one, other)| one == other).count();
     let line = |lines: &[&str]| lines.get(same).map_or("nothing".into(), |one| format!("`{one}`"));
     let (has, should) = (line(&there), line(&wanted));
-    Some(format!("differs from its record in line {}: {has}, not {should}", same + 1))
+    Some(format!("differs from its record in line {}: found {has}, expected {should}", same + 1))
 }
 
 /// The text that a page must show for a block. `None` for pictures and tables.
@@ -248,7 +248,10 @@ mod tests {
             for (at, _) in html.match_indices("</code></pre>\n") {
                 let more = format!("{}\nmore{}", &html[..at], &html[at..]);
                 let found = reported(&page, &more);
-                assert!(found.len() == 1 && found[0].contains("`more`, not nothing"), "{found:?}");
+                assert!(
+                    found.len() == 1 && found[0].contains("found `more`, expected nothing"),
+                    "{found:?}"
+                );
                 blocks += 1;
             }
         }
@@ -267,7 +270,7 @@ mod tests {
         assert!(reported(page, &gone)[0].contains(" blocks, but its chapter has "));
         let [a, b, c] = [starts[0], starts[1], starts[2]];
         let turned = [&html[..a], &html[b..c], &html[a..b], &html[c..]].concat();
-        assert!(reported(page, &turned)[0].contains("is not where it belongs"));
+        assert!(reported(page, &turned)[0].contains("is not at its expected position"));
         let open = html[a..].find("$ ").expect("a command") + a;
         let pattern = format!("{}[..]{}", &html[..open], &html[open..]);
         assert!(reported(page, &pattern).iter().any(|one| one.ends_with("shows [..]")));

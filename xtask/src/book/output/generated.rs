@@ -1,5 +1,7 @@
 //! Tables and pictures that the agent generates for a page: a part of its schema, or a graph.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
@@ -90,7 +92,7 @@ fn marked(text: &str) -> String {
 }
 
 /// The table for a part of the schema, with one line for each field: name, type and meaning,
-/// separated by tabs.
+/// separated by tabs. The keys inside a field follow it, as `FIELD.KEY`.
 fn fields(part: &str, schema: &str) -> Result<Vec<String>, String> {
     let schema: Value = serde_json::from_str(schema).map_err(|why| why.to_string())?;
     let definitions = &schema["$defs"];
@@ -101,11 +103,16 @@ fn fields(part: &str, schema: &str) -> Result<Vec<String>, String> {
         false => &definitions[part],
     };
     let mut lines = Vec::new();
-    for properties in maps(definition) {
-        for (name, field) in properties {
-            if own(name) && field["deprecated"] != Value::Bool(true) {
-                let meaning = field["description"].as_str().unwrap_or_default();
-                lines.push(format!("{name}\t{}\t{meaning}", form(field)));
+    let mut add = |name: &str, field: &Value| {
+        if let Some(meaning) = field["description"].as_str() {
+            lines.push(format!("{name}\t{}\t{meaning}", form(field, definitions)));
+        }
+    };
+    for (name, field) in maps(definition).into_iter().flatten() {
+        if own(name) && field["deprecated"] != Value::Bool(true) {
+            add(name, field);
+            for (key, nested) in maps(field).into_iter().flatten() {
+                add(&format!("{name}.{key}"), nested);
             }
         }
     }
@@ -124,32 +131,36 @@ fn maps(definition: &Value) -> Vec<&serde_json::Map<String, Value>> {
         .collect()
 }
 
-/// The type of a field, in one or two words.
-fn form(field: &Value) -> String {
-    if let Some(name) = field["$ref"].as_str() {
-        let name = name.rsplit('/').next().unwrap_or_default();
-        let plain = match name {
-            "bool" => "true or false",
-            "int" => "number",
-            "rate" => "number",
-            "name" | "kind" => "text",
-            "texts" => "list of texts",
-            other => other,
+/// The values that a field accepts, such as `text or list`.
+fn form(field: &Value, definitions: &Value) -> String {
+    let mut all = forms(field, definitions);
+    let mut seen = BTreeSet::new();
+    all.retain(|one| seen.insert(one.clone()));
+    match all.as_slice() {
+        [] => String::new(),
+        [only] => only.clone(),
+        [most @ .., last] => format!("{} or {last}", most.join(", ")),
+    }
+}
+
+/// The alternatives of [`form`], possibly with duplicates.
+fn forms(field: &Value, definitions: &Value) -> Vec<String> {
+    if let Some(name) = field["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
+        return match name {
+            "bool" => vec!["true".to_owned(), "false".to_owned()],
+            "int" | "rate" => vec!["number".to_owned()],
+            "name" | "kind" => vec!["text".to_owned()],
+            other => forms(&definitions[other], definitions),
         };
-        return plain.to_owned();
+    }
+    if let Some(alternatives) = field["anyOf"].as_array() {
+        return alternatives.iter().flat_map(|one| forms(one, definitions)).collect();
     }
     if let Some(choices) = field["enum"].as_array() {
-        let words = choices.iter().filter_map(Value::as_str);
-        return words.map(|word| format!("`{word}`")).collect::<Vec<_>>().join(" ");
+        return choices.iter().filter_map(Value::as_str).map(|word| format!("`{word}`")).collect();
     }
-    match &field["type"] {
-        Value::String(one) => kind(one).to_owned(),
-        Value::Array(all) => {
-            let word = all.iter().filter_map(Value::as_str).find(|word| *word != "null");
-            word.map(kind).unwrap_or_default().to_owned()
-        }
-        _ => String::new(),
-    }
+    let first = field["type"].as_str().or_else(|| field["type"][0].as_str());
+    first.filter(|word| *word != "null").map(|word| kind(word).to_owned()).into_iter().collect()
 }
 
 fn kind(word: &str) -> &str {
@@ -173,8 +184,15 @@ mod tests {
         "rule": {"properties": {
             "gone": {"enum": ["forget", "freeze", null], "description": "what then"},
             "allow": {"type": ["array", "null"], "description": "consents"}}},
+        "text": {"type": ["string", "number"]}, "labels": {"type": ["object", "null"]},
+        "nested": {"properties": {
+            "hosts": {"$ref": "#/$defs/hosts", "description": "where"},
+            "wait": {"description": "how long", "anyOf": [{"type": "null"}, {"enum": ["never"]},
+                {"type": "object",
+                    "properties": {"max": {"$ref": "#/$defs/int", "description": "at most"}}}]}}},
         "hosts": {"anyOf": [{"type": "string"},
-            {"properties": {"labels": {"$ref": "#/$defs/labels", "description": "all match"}}}]}
+            {"type": "object",
+                "properties": {"labels": {"$ref": "#/$defs/labels", "description": "all match"}}}]}
     }}"##;
 
     fn lines(part: &str) -> Result<Vec<String>, String> {
@@ -185,11 +203,21 @@ mod tests {
     fn a_part_of_the_schema_becomes_one_line_for_each_field() {
         assert_eq!(lines("resource-noop"), Ok(vec!["comment\ttext\ta `remark`".to_owned()]));
         assert_eq!(lines("resource"), Ok(vec!["name\ttext\tthe name".to_owned()]));
-        let rule = ["allow\tlist\tconsents", "gone\t`forget` `freeze`\twhat then"];
+        let rule = ["allow\tlist\tconsents", "gone\t`forget` or `freeze`\twhat then"];
         assert_eq!(lines("rule"), Ok(rule.map(str::to_owned).to_vec()));
-        assert_eq!(lines("hosts"), Ok(vec!["labels\tlabels\tall match".to_owned()]));
+        assert_eq!(lines("hosts"), Ok(vec!["labels\tmap\tall match".to_owned()]));
         assert!(lines("resource-flie").is_err_and(|why| why.contains("`resource-flie`")));
         assert!(Made::Fields("rule".into()).lines(vec!["no JSON".into()]).is_err());
+    }
+
+    #[test]
+    fn table_lists_all_forms_of_a_field_and_its_nested_keys() {
+        let wanted = [
+            "hosts\ttext or map\twhere",
+            "wait\t`never` or map\thow long",
+            "wait.max\tnumber\tat most",
+        ];
+        assert_eq!(lines("nested"), Ok(wanted.map(str::to_owned).to_vec()));
     }
 
     #[test]

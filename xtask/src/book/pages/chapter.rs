@@ -13,8 +13,8 @@ use crate::project::CHAPTER_HEADER;
 
 /// The text that a `provenance` block shows if the current commit and records have not been fully
 /// verified.
-const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked again for the \
-    commit of this book.\n\n";
+const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
+     commit from which this book was built.\n\n";
 
 /// The inputs for a page besides its chapter.
 pub(crate) struct Sources<'a> {

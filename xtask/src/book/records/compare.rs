@@ -57,7 +57,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let hits = if hits.is_empty() { "none" } else { &hits };
     let place = block.place_name();
     let elapsed = seen.elapsed.as_secs_f64();
-    let accept = format!("rule hits: {hits}     accept with: {}", accept(block));
+    let accept = format!("matched redaction rules: {hits}     accept with: {}", accept(block));
     let drift = |index: usize, what: String, diff: Vec<String>| Drift {
         at: chapter.source.at(index),
         label: format!("block {}", block.label()),
@@ -104,7 +104,7 @@ pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
 fn accept(block: &Block) -> String {
     match &block.id {
         Some(id) => format!("cargo xtask book bless --block {id}"),
-        None => "an edit of the block".to_owned(),
+        None => "a manual edit of the expected output in the chapter".to_owned(),
     }
 }
 
@@ -220,7 +220,8 @@ fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<
         }
         if old.len() > new.len() {
             let at = next.unwrap_or_else(|| chapter.source.at(usize::MAX));
-            let what = "is missing: the record has another code block before this line";
+            let what =
+                "is missing: a recorded code block before this line was removed from the chapter";
             drifts.push(drift(at, "fence".to_owned(), what));
         }
     }

@@ -222,7 +222,8 @@ pub(crate) async fn fetch(
     }
     if !written {
         let text = format!(
-            "{from} in {node} is neither a file nor a directory; for a link, name its target"
+            "{from} in {node} is neither a file nor a directory; if it is a symbolic link, copy \
+             its target instead"
         );
         return Err(Exit::error(Exit::FAILED, text));
     }

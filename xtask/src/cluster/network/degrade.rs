@@ -227,7 +227,10 @@ impl Scene<'_> {
         }
         let Some(words) = last else { return Ok(None) };
         let (what, host) = (new.kind.word(), names::node(new.node));
-        let text = format!("{what} was set on {host} but {words}; rule removed.");
+        let text = format!(
+            "the {what} fault on {host} did not have the expected effect \
+             ({words}), so it was removed."
+        );
         Err(Exit::error(Exit::NO_EFFECT, text))
     }
 

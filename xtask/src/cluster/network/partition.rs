@@ -307,7 +307,10 @@ pub(crate) async fn bridge(
     let _lock = lock::lock(cluster)?;
     let scene = Scene::look(engine, cluster).await?;
     let [over] = scene.named(&[over.to_owned()])?[..] else {
-        return Err(Exit::error(Exit::USAGE, "name exactly one node for a bridge"));
+        return Err(Exit::error(
+            Exit::USAGE,
+            "name exactly one node as the bridge between the two sides",
+        ));
     };
     let sides = cuts::bridge(over, &scene.numbers())?;
     let pairs = cuts::between(&sides.0, &sides.1, false)?;
@@ -323,7 +326,7 @@ pub(crate) fn say(sides: &[(Vec<u8>, Vec<u8>)], manner: CutOptions, ui: &Ui) {
     let what = if manner.one_way { "to" } else { "from" };
     let how = match manner.mode {
         Mode::Drop => "",
-        Mode::Reject => ", with an error",
+        Mode::Reject => ", packets are rejected",
         Mode::Unplug => ", unplugged",
     };
     let long = manner.lasting.map(|d| format!(", for {}", humantime::format_duration(d)));
@@ -362,7 +365,9 @@ pub(crate) async fn heal(
     let lines = healed.iter().filter(|cut| cut.mode != Mode::Unplug);
     let pairs: BTreeSet<(u8, u8)> =
         lines.map(|cut| (cut.node.min(cut.peer), cut.node.max(cut.peer))).collect();
-    plugged.iter().for_each(|node| ui.line("healed", &format!("{node} is plugged in")));
+    plugged
+        .iter()
+        .for_each(|node| ui.line("healed", &format!("{node} is connected to the network again")));
     for (one, other) in &pairs {
         ui.line("healed", &format!("{} and {}", names::node(*one), names::node(*other)));
     }
@@ -512,7 +517,10 @@ impl Scene<'_> {
         stop.release();
         say(sides, manner, ui);
         let seconds = start.elapsed().as_secs_f64();
-        ui.line("checked", &format!("{tried} of {tried} probes were lost  {seconds:.1} s"));
+        ui.line(
+            "checked",
+            &format!("{tried} of {tried} probes were blocked, as expected  {seconds:.1} s"),
+        );
         Ok(new.iter().map(|cut| cut.json("in force")).collect())
     }
 
@@ -527,7 +535,7 @@ impl Scene<'_> {
         if through.is_empty() {
             return Ok(tried);
         }
-        let text = format!("the cut had no effect: {}; undone", through.join(", "));
+        let text = format!("the network cut had no effect and was undone: {}", through.join(", "));
         Err(Exit::error(Exit::NO_EFFECT, text))
     }
 

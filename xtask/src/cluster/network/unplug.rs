@@ -39,8 +39,8 @@ pub(crate) async fn startable(
         let by_hand = Agent::parse(get(&container.labels, labels::AGENT)) == Agent::Manual;
         if !by_hand && hosts.contains(&host) && unplugged(&host) {
             let text = format!(
-                "{host} is unplugged, and its agent does not start without its address. Heal it \
-                 first: cargo xtask cluster{} heal {host}",
+                "{host} is unplugged from the network, and its agent cannot start without an IP \
+                 address. Reconnect the node first: cargo xtask cluster{} heal {host}",
                 names::flag(cluster)
             );
             return Err(Exit::error(Exit::CONFLICT, text));
@@ -100,7 +100,10 @@ impl Scene<'_> {
         stop.release();
         partition::say(sides, manner, ui);
         let seconds = start.elapsed().as_secs_f64();
-        ui.line("checked", &format!("{tried} of {tried} probes were lost  {seconds:.1} s"));
+        ui.line(
+            "checked",
+            &format!("{tried} of {tried} probes were blocked, as expected  {seconds:.1} s"),
+        );
         Ok(new.iter().map(|cut| cut.json("in force")).collect())
     }
 
@@ -110,7 +113,7 @@ impl Scene<'_> {
         if through.is_empty() {
             return Ok(tried);
         }
-        let text = format!("the cut had no effect: {}; undone", through.join(", "));
+        let text = format!("the network cut had no effect and was undone: {}", through.join(", "));
         Err(Exit::error(Exit::NO_EFFECT, text))
     }
 

@@ -87,8 +87,8 @@ async fn one(
     let seconds = start.elapsed().as_secs_f64();
     ui.line("removed", &format!("{name}: {}  {seconds:.1} s", removed.text()));
     if kept > 0 {
-        let text = "with the nodes' data; `up --persist` reuses it, `down --volumes` removes";
-        ui.line("kept", &format!("{}, {text} it", counted(kept, "volume")));
+        let text = "with the nodes' data; `up --persist` reuses the data, `down --volumes` removes";
+        ui.line("kept", &format!("{} {text} it", counted(kept, "volume")));
     }
     Ok(true)
 }

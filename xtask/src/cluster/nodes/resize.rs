@@ -159,8 +159,8 @@ pub(crate) async fn add(
 /// to an even number of voters.
 fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     let Some(now) = view.desired() else {
-        let text = "no agent reports the desired number of voters, so it cannot be raised. Leave \
-                    out --voter, or check the status of the cluster.";
+        let text = "cannot raise the desired number of voters: no agent reports its current \
+             value. Leave out --voter, or check the status of the cluster.";
         return Err(Exit::error(Exit::CONFLICT, text));
     };
     let size = now.min(view.nodes.len()) + added;
@@ -173,8 +173,8 @@ fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     }
     if size.is_multiple_of(2) {
         let text = format!(
-            "{size} voters tolerate no more failures than {}, so one node would not become a \
-             voter. Add {}: --count {}",
+            "one new node would not become a voter, because {size} voters tolerate no more \
+             failures than {} voters. Add {} instead: --count {}",
             size - 1,
             counted(added + 1, "node"),
             added + 1
@@ -234,7 +234,7 @@ pub(crate) async fn remove(
         };
         if nodes.len() == 1 {
             let down = format!("cargo xtask cluster{} down", names::flag(cluster));
-            let text = format!("{host} is the only node. Remove the cluster: {down}");
+            let text = format!("{host} is the only node. Remove the whole cluster instead: {down}");
             return Err(Exit::error(Exit::CONFLICT, text));
         }
         let wanted = wanted(cluster, &ours);
@@ -276,8 +276,8 @@ async fn leave(
 ) -> anyhow::Result<()> {
     if container.state != State::Running {
         let text = format!(
-            "{host} is not running, so it cannot leave. Start it, or add --force: the other nodes \
-             replace it when they consider it dead."
+            "{host} is not running, so it cannot leave the cluster. Start it, or add --force to \
+             remove it anyway. The other nodes then replace it once they consider it dead."
         );
         return Err(Exit::error(Exit::CONFLICT, text));
     }
@@ -285,8 +285,8 @@ async fn leave(
         Ok(done) => Ok(done?),
         Err(_) => {
             let text = format!(
-                "{host} did not leave within {} s. See its log: cargo xtask cluster{} logs --node \
-                 {host}. Add --force to remove it anyway.",
+                "{host} did not leave the cluster within {} s. See its log: cargo xtask cluster{} \
+                 logs --node {host}. Add --force to remove it anyway.",
                 LEAVE.as_secs(),
                 names::flag(cluster)
             );
@@ -355,8 +355,8 @@ mod tests {
                 3,
                 3,
                 1,
-                Err("4 voters tolerate no more failures than 3, so one node would not become a \
-                     voter. Add 2 nodes: --count 2"),
+                Err("one new node would not become a voter, because 4 voters tolerate no more \
+                     failures than 3 voters. Add 2 nodes instead: --count 2"),
             ),
             (7, 7, 2, Err("a cluster has 7 voters at most")),
         ] {
@@ -369,7 +369,7 @@ mod tests {
         }
         let silent = View::new("demo", &listed(&any(1), &[1]), 0);
         let why = size(&silent, 1).unwrap_err().to_string();
-        assert!(why.starts_with("no agent reports the desired number of voters"), "{why}");
+        assert!(why.starts_with("cannot raise the desired number of voters"), "{why}");
     }
 
     #[test]

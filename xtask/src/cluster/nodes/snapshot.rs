@@ -40,7 +40,7 @@ pub(crate) async fn save(
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
-    let mut last = "none of its nodes runs".to_owned();
+    let mut last = "no node is running".to_owned();
     for (node, container) in find::nodes(engine, cluster, &[]).await? {
         if container.state != State::Running {
             continue;
@@ -95,7 +95,7 @@ pub(crate) async fn restore(
 ) -> anyhow::Result<()> {
     let bytes = std::fs::read(file).map_err(|failure| {
         let text = format!("{} cannot be read: {failure}", file.display());
-        let next = "Name a file that cluster snapshot save wrote.";
+        let next = "Use a file written by `cargo xtask cluster snapshot save`.";
         Exit::error(Exit::FAILED, format!("{text}. {next}"))
     })?;
     let listed = up::sweep(engine, &wanted.cluster).await?;

@@ -414,14 +414,20 @@ impl<'a> Run<'a> {
                 "All nodes were kept; remove them with cargo xtask cluster{} down.",
                 names::flag(&self.wanted.cluster)
             ),
-            false => "Everything that was created is removed; use --keep-on-failure to keep it.",
+            false => {
+                "This command removes everything that it created, unless you pass \
+                 --keep-on-failure."
+            }
         };
         let suspects = view.suspects();
         if suspects.is_empty() {
             text.push_str(&format!(" {kept}"));
         } else {
             let names: Vec<&str> = suspects.iter().map(|node| node.node.as_str()).collect();
-            text.push_str(&format!(" Last lines of {} follow. {kept}", names.join(" and ")));
+            text.push_str(&format!(
+                " The last log lines of {} follow. {kept}",
+                names.join(" and ")
+            ));
         }
         for node in suspects {
             let lines =
@@ -510,7 +516,7 @@ fn seeds(number: u8, place: &Place, steps: &[Step], ours: &Listed) -> Vec<String
 fn no_ports(site: &Site) -> anyhow::Error {
     let text = match site.ports {
         Some(ports) => format!(
-            "a port that a node needs is already in use; node n gets port {ports} plus n. Choose \
+            "a port that a node needs is already in use (node hN uses port {ports} + N). Choose \
              another --publish-base, or leave it out."
         ),
         None => "no range of 32 ports is free between 24000 and 32191. Choose other ports with \
@@ -523,8 +529,8 @@ fn no_ports(site: &Site) -> anyhow::Error {
 fn no_subnet(site: &Site) -> anyhow::Error {
     let text = match site.subnet {
         Some([a, b, c]) => format!(
-            "{a}.{b}.{c}.0/24 overlaps a network that the engine or this machine has. Pick another \
-             --subnet, or leave it out."
+            "{a}.{b}.{c}.0/24 overlaps an existing network of the container engine or this \
+             machine. Pick another --subnet, or leave it out."
         ),
         None => {
             "no subnet is left in 10.91.0.0/16. Remove clusters: cargo xtask cluster down --all"

@@ -71,7 +71,7 @@ pub(crate) fn subnet_of(cidr: &str) -> Option<[u8; 3]> {
 pub(crate) fn parse_subnet(text: &str) -> Result<[u8; 3], String> {
     let private = |[a, b, _]: &[u8; 3]| matches!((a, b), (10, _) | (172, 16..=31) | (192, 168));
     subnet_of(text).filter(private).ok_or_else(|| {
-        "not a private subnet of 256 addresses, like 10.91.7.0/24 or 192.168.50.0/24".to_owned()
+        "expected a private /24 subnet, such as 10.91.7.0/24 or 192.168.50.0/24".to_owned()
     })
 }
 
@@ -132,7 +132,10 @@ mod tests {
     fn only_private_subnets_and_enough_ports_are_accepted() {
         assert_eq!(parse_subnet("192.168.50.0/24"), Ok([192, 168, 50]));
         for text in ["8.8.8.0/24", "172.32.0.0/24", "10.0.0.0/8", "10.91.7.0", "auto", ""] {
-            assert!(parse_subnet(text).unwrap_err().starts_with("not a private subnet"), "{text}");
+            assert!(
+                parse_subnet(text).unwrap_err().starts_with("expected a private /24 subnet"),
+                "{text}"
+            );
         }
         assert_eq!((parse_ports("1023"), parse_ports("65503")), (Ok(1023), Ok(65_503)));
         for text in ["1022", "65504", "-1", "x", ""] {

@@ -233,8 +233,8 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     let digest = hex(&Sha256::digest(text.as_bytes())[..6]);
     let more = match preset.faults {
         true => format!(
-            "# Nodes may change their network. To drop packets from h3 to h1 until h3 stops:\n\
-             # docker-compose -f {} exec h3 ip route add {}/32 dev lo\n",
+            "# Nodes are allowed to change their network settings. To drop packets from h3 to h1 \
+             until h3 stops:\n# docker-compose -f {} exec h3 ip route add {}/32 dev lo\n",
             preset.file(),
             place.address(1)
         ),

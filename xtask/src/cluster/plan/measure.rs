@@ -56,7 +56,7 @@ impl Measure {
     ) -> anyhow::Result<(Vec<String>, u32)> {
         let (flag_name, range, example) = self.form();
         let refuse = |what: String| {
-            let text = format!("{what}, as in cargo xtask cluster {example}");
+            let text = format!("{what}; for example: cargo xtask cluster {example}");
             Err(Exit::error(Exit::USAGE, text))
         };
         let is_number = |word: &&String| word.starts_with(|c: char| c.is_ascii_digit());
@@ -77,7 +77,7 @@ impl Measure {
                 }
             },
             ([], None) => {
-                return refuse(format!("give the amount with {flag_name} or after the node"));
+                return refuse(format!("give the amount with {flag_name} or after the node name"));
             }
             _ => return refuse("give the amount only once".to_owned()),
         };
@@ -114,13 +114,16 @@ mod tests {
         for (measure, words, flag, wanted) in [
             (Measure::Loss, "h3 200%", None, "`200%` must be in the range 1 to 100 %"),
             (Measure::Loss, "h3 20ms", None, "`20ms` must be in the range 1 to 100 %"),
-            (Measure::Delay, "h2", None, "give the amount with --ms or after the node"),
+            (Measure::Delay, "h2", None, "give the amount with --ms or after the node name"),
             (Measure::Delay, "h2 50ms 60ms", None, "give the amount only once"),
             (Measure::Delay, "h2 50ms", Some(60), "give the amount only once"),
             (Measure::Rate, "500kbit", None, "name a node"),
         ] {
             let why = take(measure, words, flag).expect_err(words);
-            assert!(why.starts_with(&format!("{wanted}, as in cargo xtask cluster ")), "{why}");
+            assert!(
+                why.starts_with(&format!("{wanted}; for example: cargo xtask cluster ")),
+                "{why}"
+            );
         }
     }
 }

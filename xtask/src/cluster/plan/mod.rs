@@ -247,17 +247,22 @@ fn differences(wanted: &Wanted, ours: &Listed) -> Vec<String> {
     let nodes = ours.nodes();
     let (stored, _) = ours.stored();
     if !stored.is_empty() && !wanted.persist {
-        differs.push(format!("{} left data behind; add --persist to use it", stored.join(", ")));
+        differs.push(format!(
+            "volumes with old data of {} exist; add --persist to reuse them",
+            stored.join(", ")
+        ));
     }
     let beyond = |node: &&String| names::number(node).is_some_and(|n| n > wanted.nodes);
     if let Some(node) = stored.iter().find(beyond) {
-        differs.push(format!("{node} left data behind, but is not among the requested nodes"));
+        differs.push(format!(
+            "a volume with old data of {node} exists, but {node} is not among the requested nodes"
+        ));
     }
     if let Some(network) = ours.networks.first() {
         if labels::get(&network.labels, labels::SPEC) != wanted.network_digest() {
             differs.push("its network was created with other options".to_owned());
         } else if ours.place().is_none() {
-            differs.push("its network has no subnet of 256 addresses".to_owned());
+            differs.push("its network has no /24 subnet".to_owned());
         }
     }
     let Some(place) = ours.place() else {

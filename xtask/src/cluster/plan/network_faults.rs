@@ -81,9 +81,11 @@ impl Kind {
     /// Describes the fault and its strength, such as `loses 20 %`.
     pub(crate) fn words(self) -> String {
         match self {
-            Kind::Loss(percent) => format!("loses {percent} %"),
-            Kind::Delay(ms, 0) => format!("late by {ms} ms"),
-            Kind::Delay(ms, jitter) => format!("late by {ms} ms, plus or minus {jitter} ms"),
+            Kind::Loss(percent) => format!("loses {percent} % of packets"),
+            Kind::Delay(ms, 0) => format!("receives packets delayed by {ms} ms"),
+            Kind::Delay(ms, jitter) => {
+                format!("receives packets delayed by {ms} ms, plus or minus {jitter} ms")
+            }
             Kind::Rate(kbit) => format!("sends {kbit} kbit/s at most"),
         }
     }

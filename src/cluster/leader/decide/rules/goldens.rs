@@ -89,14 +89,14 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         down(s, 2);
     };
     for (got, want) in [
-        (outcome(seen(3), waits), "s spare, the cluster has its 3 voters"),
+        (outcome(seen(3), waits), "s stays a spare: the cluster already has 3 voters"),
         (outcome(seen(1), waits), "add s"),
         (
             outcome(DecisionInput { desired: 5, ..seen(3) }, waits),
-            "s spare, since 4 voters tolerate no more failures than 3; with one more host, 5 can \
-             vote",
+            "s stays a spare: 4 voters would tolerate no more failures than 3 voters; with one \
+             more host, the cluster grows to 5 voters",
         ),
-        (outcome(seen(3), busy), "s waits for another change: removing h9"),
+        (outcome(seen(3), busy), "s waits for another membership change to finish (removing h9)"),
         (
             outcome(seen(3), lost),
             "s no quorum: 1 of 3 voters answer\nh2 does not answer\n\
@@ -115,15 +115,18 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(1), with(quarantined(1))),
-            "s waits before it tries again: it failed to join once (the new member did not become \
-            ready in time)",
+            "s failed to join once (the new member did not become ready in time); will retry \
+             after a delay",
         ),
         (
             outcome(seen(1), with(quarantined(3))),
-            "s waits before it tries again: it failed to join 3 times (the new member did not \
-            become ready in time)",
+            "s failed to join 3 times (the new member did not become ready in time); will retry \
+             after a delay",
         ),
-        (outcome(seen(1), with(UnusableReason::Resting)), "s pauses before it joins"),
+        (
+            outcome(seen(1), with(UnusableReason::Resting)),
+            "s has asked for a delay before it joins",
+        ),
         (outcome(seen(1), with(UnusableReason::Leaving)), "s is leaving the cluster"),
         (
             outcome(seen(1), with(UnusableReason::Version { has: old, oldest: new })),
@@ -146,7 +149,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         (outcome(seen(2), joins(learner(9))), "promote 9"),
         (
             outcome(seen(1), joins(learner(9))),
-            "h9 stays a learner: an even number of voters would not be safer",
+            "h9 stays a learner: an even number of voters would not raise the failure tolerance",
         ),
         (
             outcome(seen(2), joins(Learner { ready: false, stable: false, ..learner(9) })),
@@ -170,7 +173,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(1), joins(lost(RemovalReason::Gone))),
-            "remove 9: the agent of the new member does not run",
+            "remove 9: the agent of the new member is not running",
         ),
         (outcome(seen(1), joins(lost(RemovalReason::Leaving))), "remove 9: requested"),
         (
@@ -179,14 +182,14 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(1), joins(lost(RemovalReason::Stuck))),
-            "remove 9: the new member does not catch up",
+            "remove 9: the new member is not catching up with the leader",
         ),
         (
             outcome(seen(1), |s| {
                 s.learners = vec![lost(RemovalReason::Stuck)];
                 s.ticket = Some((ChangeKind::Remove, "h9".into()));
             }),
-            "h9 will be removed: the new member does not catch up",
+            "h9 will be removed: the new member is not catching up with the leader",
         ),
     ] {
         assert_eq!(got, want);
@@ -203,7 +206,10 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
             "h3 cannot leave yet: the voters have no leader at the moment",
         ),
         (outcome(seen(3), |s| leaves(s, 0)), "leader 3"),
-        (outcome(seen(1), |s| leaves(s, 0)), "h1 is the only voter and keeps the data"),
+        (
+            outcome(seen(1), |s| leaves(s, 0)),
+            "h1 cannot be removed: it is the only voter and holds the data",
+        ),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| leaves(s, 2)),
             "h3 cannot leave yet: the cluster keeps at least 3 voters",
@@ -263,7 +269,7 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 dies(s, 2);
                 s.ticket = Some((ChangeKind::Add, "h9".into()));
             }),
-            "h3 is dead: waits for another change: adding h9",
+            "h3 is dead: waits for another membership change to finish (adding h9)",
         ),
         (
             outcome(seen(3), |s| {

@@ -60,7 +60,10 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     let can_remove = seen.can_remove(voter);
     if ready_learner(seen).is_some() {
         if can_remove {
-            return Some(Action::Remove { id: voter.id, why: "dead, and a new member is ready" });
+            return Some(Action::Remove {
+                id: voter.id,
+                why: "it is dead, and a new member is ready",
+            });
         }
         let after = votes.promoted().tolerance();
         // If the cluster is at its minimum size, the dead voter cannot be removed first. So promote
@@ -72,7 +75,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     if seen.learners.is_empty() && spare {
         // With `--etcd-strict`, no member can be added before the dead voter is removed.
         let first = seen.strict && can_remove;
-        let why = "dead, and a spare can replace it";
+        let why = "it is dead, and a spare can replace it";
         return if first { Some(Action::Remove { id: voter.id, why }) } else { add(seen) };
     }
     let all = seen.voters.iter().filter(|v| v.dead).count();
@@ -80,7 +83,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     let alone = seen.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
-        why: "dead, and the cluster is safer without it",
+        why: "it is dead, and the failure tolerance is higher without it",
     })
 }
 

@@ -97,7 +97,7 @@ impl Cut {
         let peer = names::node(self.peer);
         match self.mode {
             Mode::Drop => format!("does not reach {peer}"),
-            Mode::Reject => format!("does not reach {peer}, with an error"),
+            Mode::Reject => format!("does not reach {peer} (packets are rejected)"),
             Mode::Unplug => "unplugged".to_owned(),
         }
     }
@@ -172,7 +172,7 @@ pub(crate) fn between(one: &[u8], other: &[u8], one_way: bool) -> anyhow::Result
 /// There are fewer than four nodes. All of them would be neighbours.
 pub(crate) fn ring(nodes: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     if nodes.len() < 4 {
-        let text = "a ring needs at least 4 nodes: with fewer, all nodes are neighbours";
+        let text = "a ring partition needs at least 4 nodes: with fewer, all nodes are neighbours";
         return Err(Exit::error(Exit::USAGE, text));
     }
     let last = nodes.len() - 1;
@@ -192,7 +192,8 @@ pub(crate) fn ring(nodes: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
 pub(crate) fn bridge(over: u8, nodes: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
     let others: Vec<u8> = nodes.iter().copied().filter(|node| *node != over).collect();
     if others.len() < 2 {
-        let text = "a bridge needs at least 3 nodes: one on each side and one between them";
+        let text = "a bridge partition needs at least 3 nodes: one on each side and one that \
+             reaches both";
         return Err(Exit::error(Exit::USAGE, text));
     }
     let (one, other) = others.split_at(others.len().div_ceil(2));

@@ -42,7 +42,7 @@ fn ring_node_reaches_only_its_two_neighbours() {
         assert_eq!(pairs.len(), pairs.iter().collect::<BTreeSet<_>>().len(), "each pair once");
     }
     let small = ring(&[1, 2, 3]).unwrap_err().to_string();
-    assert!(small.starts_with("a ring needs at least 4 nodes"), "{small}");
+    assert!(small.starts_with("a ring partition needs at least 4 nodes"), "{small}");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn only_the_bridge_reaches_both_halves() {
     assert_eq!(bridge(3, &[1, 2, 3, 4, 5]).unwrap(), (vec![1, 2], vec![4, 5]));
     assert_eq!(bridge(1, &[1, 2, 3, 4]).unwrap(), (vec![2, 3], vec![4]));
     let small = bridge(1, &[1, 2]).unwrap_err().to_string();
-    assert!(small.starts_with("a bridge needs at least 3 nodes"), "{small}");
+    assert!(small.starts_with("a bridge partition needs at least 3 nodes"), "{small}");
 }
 
 #[test]
