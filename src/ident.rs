@@ -126,7 +126,8 @@ pub fn encode_segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// Decodes a key segment. Returns `None` if [`encode_segment`] would not have written it.
+/// Decodes a key segment. Returns `None` if the segment is not a possible output of
+/// [`encode_segment`].
 pub fn decode_segment(segment: &str) -> Option<String> {
     let text = percent_decode_str(segment).decode_utf8().ok()?.into_owned();
     (encode_segment(&text) == segment).then_some(text)

@@ -37,7 +37,7 @@ impl Overrides {
     }
 }
 
-/// The input for a graph.
+/// The input from which the planner computes a graph.
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
     /// The graph file.
@@ -61,8 +61,8 @@ pub(crate) struct Plan {
     /// False if the graph leaves out exports that this host may have applied earlier. The agent
     /// must then leave the resources from those exports unchanged.
     pub(crate) is_whole: bool,
-    /// True if only field values of collected resources have changed since the previous graph, or
-    /// nothing has. The exports of this host are then unchanged.
+    /// True if the graph equals the previous graph, or differs only in field values of collected
+    /// resources. The exports of this host are then unchanged.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
@@ -79,7 +79,7 @@ pub(crate) struct Planner {
     collector: Collector,
     made_of: Option<MadeOf>,
     graph: Arc<Graph>,
-    /// A warning if a `hosts` list has this host's name in the wrong case.
+    /// A warning if a `hosts` list has this host's name with the wrong capitalization.
     misnamed: Option<String>,
     /// The resources of other hosts that this host applies.
     collected: Vec<Collected>,
@@ -94,10 +94,11 @@ pub(crate) struct Planner {
     judged: usize,
 }
 
-/// The input of the last graph, without the exports.
+/// The input from which the last graph was computed, without the exports.
 #[derive(Clone)]
 struct MadeOf {
-    /// The program. The pointer is weak so that an edit can change the program without copying it.
+    /// The parsed graph file. The pointer is weak so that an edit can change the `Program` without
+    /// copying it.
     program: Weak<Program>,
     me: ThisHost,
     site: Arc<Site>,
@@ -251,8 +252,8 @@ impl Planner {
     }
 
     /// Makes the next step apply the current exports of a rule, although more exports have
-    /// disappeared than its `max_drop` allows. Returns false if the rule is not keeping its
-    /// previous exports for that reason.
+    /// disappeared than its `max_drop` allows. Returns false if `max_drop` is not currently
+    /// blocking the rule's changes.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -264,7 +265,8 @@ impl Planner {
         &self.collected
     }
 
-    /// When the next step is due even if nothing changes. Uses the same clock as [`Planner::step`].
+    /// The time at which the next step is due, even if nothing changes. Uses the same clock as
+    /// [`Planner::step`].
     pub(crate) fn next_look(&self) -> Option<Duration> {
         self.next_look
     }
@@ -324,7 +326,7 @@ pub(crate) fn explain(
     trace::explain(collector::Input { applied: collected, ..input })
 }
 
-/// Returns a warning if a `hosts` list has this host's name in the wrong case.
+/// Returns a warning if a `hosts` list has this host's name with the wrong capitalization.
 fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     let host = &me.host;
     program.name_in_other_case(me).map(|name| {

@@ -94,11 +94,11 @@ impl PrivateKey {
         self.public
     }
 
-    /// Seals data for these hosts. It can only be opened with the same `context`. The same
+    /// Seals data for these hosts. The data can only be decrypted with the same `context`. The same
     /// arguments always give the same result.
     ///
     /// # Errors
-    /// The name of a host whose public key is invalid.
+    /// Fails if a host's public key is invalid. The error is the name of that host.
     pub fn seal(
         &self,
         context: &[u8],

@@ -347,7 +347,8 @@ fn changes_beyond_burst_are_healed_one_at_a_time() {
     assert!((0.8..5.0).contains(&took), "{took} s");
 }
 
-/// Four commands that record how many of them run at once. `DIR/most` has the largest number.
+/// Four commands that record how many of them run at once. Each command appends its count to
+/// `DIR/seen`.
 fn crowd(meta: &str) -> String {
     let mut text = String::from("graph: g\nresources:\n  exec:\n");
     for n in 0..4 {

@@ -120,7 +120,7 @@ struct Counted {
     gone: watch::Sender<bool>,
     /// Number of reads of a whole prefix.
     ranges: AtomicUsize,
-    /// Number of entries returned by reads of changes.
+    /// Number of entries that `Store::changed` returned.
     changed: AtomicUsize,
     txns: AtomicUsize,
     /// Number of changes that watches received, by prefix.
@@ -254,7 +254,7 @@ fn collector(store: Arc<Counted>, folder: &Path, name: &str, kinds: &[&str]) -> 
         span: Default::default(),
     };
     let rules: Vec<CollectRule> = kinds.iter().map(rule).collect();
-    // The site has no settings.
+    // The cluster has no host labels and no export policy.
     let granted = watch::channel(Arc::default()).1;
     let exchange = start(store, host(name), folder.join(name), false, granted);
     exchange.follower.interest.send_replace(Some(Interest::of(&rules, ThisHost::new(host(name)))));

@@ -14,8 +14,9 @@ use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
-/// The most memory that a process may have used, in KiB. An agent with one file needs a tenth of
-/// this limit. The largest file is copied a few times while it is read.
+/// The most memory that a process may have used, in KiB. An agent that manages one file needs a
+/// tenth of this limit. The rest is for a few copies of the largest graph file, made while it is
+/// read.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// The longest time for an answer on a busy machine, in seconds.

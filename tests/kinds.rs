@@ -6,8 +6,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::{Site, state_of, wait_for};
 
-/// An exec with a watched command. That command records its process ID and prints a line for each
-/// line in `pipe`.
+/// An exec with a `watchcmd`. That command records its process ID and prints a line for each line
+/// in `pipe`.
 const WATCHING: &str = "\
 graph: g
 resources:
@@ -45,7 +45,7 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     site.write("site.yaml", WATCHING);
     nix::unistd::mkfifo(&site.path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    // Opening the pipe blocks until the watched command runs, so the watch is active afterwards.
+    // Opening the pipe blocks until the `watchcmd` runs, so the watch is active afterwards.
     let open = || std::fs::OpenOptions::new().write(true).open(site.path("pipe")).unwrap();
     let mut pipe = open();
     wait_for(5, "the exec runs at the start", || runs(&site, 1));

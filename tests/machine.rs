@@ -1,5 +1,5 @@
-//! Unusual machines: mounted files, other programs that write managed files, strict shells, users
-//! without rights, and killed agents.
+//! Unusual machines: mounted files, other programs that write managed files, a restrictive umask,
+//! unprivileged users, and killed agents.
 
 mod support;
 

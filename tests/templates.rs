@@ -1,7 +1,7 @@
-//! Checks that no evaluation of an expression or template exceeds its limits, whatever the source
-//! and the exports. The limits are 64 MiB of memory and, in a release build, 50 ms of CPU time.
+//! Checks that no evaluation of an expression or template exceeds its limits, for any source text
+//! and any exports. The limits are 64 MiB of memory and, in a release build, 50 ms of CPU time.
 //!
-//! `QUORATE_CASES=N` tries N random sources. A failure names its source.
+//! `QUORATE_CASES=N` tries N random templates. A failure prints the template.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

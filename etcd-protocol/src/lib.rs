@@ -5,8 +5,8 @@
 //! workspace. It has the functions that the build script calls, but copies the files from
 //! `generated/`.
 //!
-//! The build fails if `etcd-client` comes with other protocol files than those that `generated/`
-//! was made from. Then run `etcd-protocol/generate`.
+//! The build fails if the protocol files of `etcd-client` have changed since `generated/` was made.
+//! In that case, run `etcd-protocol/generate`.
 
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Whether to generate code for servers, which is not supported.
+    /// Sets whether to generate server code. Only `false` is supported.
     #[must_use]
     pub fn build_server(self, server: bool) -> Self {
         Builder { server }

@@ -131,8 +131,8 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // Check again whether the graph is complete. This host may collect its own exports, and
-        // only now is their list known.
+        // Check again whether the graph is complete. This host may collect its own exports, which
+        // were not known before `publish_own`.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -186,9 +186,8 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // If the collect rules have changed, do a trial compilation first. The real compilation
-        // makes the agent follow the exports that the new rules select, even if the file is then
-        // rejected.
+        // If the collect rules have changed, do a trial compilation first. `compile` would make the
+        // agent follow the exports that the new rules select, even if the file is then rejected.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -369,8 +368,8 @@ impl Agent {
         lacked && whole
     }
 
-    /// If `just_now` is true, runs the resources that waited for a complete graph. Pass the result
-    /// of `completes` as `just_now`, and call this after the graph has started.
+    /// Runs the resources that waited for a complete graph, if the graph has just become complete.
+    /// `just_now` is the result of `completes`. Call this after the graph has started.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

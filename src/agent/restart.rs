@@ -1,4 +1,4 @@
-//! Restarts the agent in the same process with the same arguments. If the program file was
+//! Restarts the agent in the same process with the same arguments. If the agent's binary was
 //! replaced, the new version starts.
 //!
 //! The etcd process has ended before the restart, and the system closes all open files. A requested
@@ -12,7 +12,7 @@ use super::{EXIT_FAILED, tell, temporary_state};
 use crate::cluster::shell::{AgentOrder, recovery};
 use crate::ident::HostName;
 
-/// The system adds this suffix to the path of a program that was replaced.
+/// Linux adds this suffix to the path of a running binary that was replaced.
 const REPLACED: &str = " (deleted)";
 
 /// Replaces this process with a new agent. Returns an exit code if that fails.

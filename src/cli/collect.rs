@@ -249,7 +249,7 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
-/// Applies the rules of a file to these exports. From the store revision `proved` on, etcd
+/// Applies the rules of a file to these exports. `proved` is the store revision since which etcd
 /// authentication has verified the writer of each export.
 fn apply_rules(
     site: &ExportsDocument,

@@ -30,7 +30,7 @@ pub(super) struct Args {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum What {
-    /// The hosts of the site.
+    /// The host names.
     Hosts,
     /// The exports, as KIND[NAME].
     Exports,

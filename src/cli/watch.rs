@@ -18,7 +18,7 @@ use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
 use crate::agent::tell;
 
-/// The maximum length of a line in bytes, enough for some hundred thousand resources.
+/// The maximum length of a line in bytes, enough for several hundred thousand resources.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How often the SINCE and RETRY columns are redrawn on a terminal. This needs no request to the
 /// agent.

@@ -211,7 +211,8 @@ pub enum StartError {
         /// The URL to use instead.
         client: String,
     },
-    /// Every seed has the name of another host, but resolves to this host.
+    /// A seed names another host but resolves to this host, and there is no other seed to join
+    /// through.
     #[error(
         "seed {seed} points to this host, {host}, because /etc/hosts maps {name} to 127.0.1.1; \
          this often happens on a cloned machine; correct /etc/hosts, or use the seed's IP address"

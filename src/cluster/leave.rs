@@ -91,7 +91,8 @@ pub enum LeaveReport {
     Stays,
     /// The member is the only voter, and leaves as soon as another host has a vote.
     HandsOn,
-    /// The other members did not remove this member. The next start completes the removal.
+    /// The other members did not remove this member. The agent completes the removal when it starts
+    /// again.
     Unfinished,
     /// The member has left.
     Left,
@@ -187,8 +188,8 @@ impl Leave {
             Event::Wish(mode) if mode <= self.mode => Vec::new(),
             Event::Wish(mode) => {
                 self.mode = mode;
-                // The agent has already begun to stop as a member (`Mode::Stay`), so a later
-                // request to leave the cluster has no effect.
+                // A request to leave the cluster has no effect once a stop in `Mode::Stay` has
+                // begun.
                 if mode < Mode::Hurry { Vec::new() } else { self.press(now) }
             }
             Event::ChildEnded { removed } => {
@@ -240,7 +241,7 @@ impl Leave {
         self.enter(Step::Archive, now)
     }
 
-    /// Gives up leaving the cluster, and stops as a member.
+    /// Abandons the attempt to leave the cluster. The agent stops, but the host stays a member.
     fn stay(&mut self, report: LeaveReport, now: Duration) -> Vec<Command> {
         let mut all = vec![Command::Tell(report)];
         all.extend(self.enter(Step::Cease, now));

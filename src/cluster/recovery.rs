@@ -1,6 +1,6 @@
 //! Decides whether a cluster that lost its quorum may be created again from the data of one host,
 //! and which host's data to use. A recovery is rejected if enough voters for a quorum are
-//! reachable. In that case, the operator only has to start their agents.
+//! reachable. In that case, the operator only has to start the agents on those hosts.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,7 @@ pub enum Recovery {
     },
 }
 
-/// Why there was no recovery.
+/// Why a recovery did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The recovery was rejected.

@@ -73,7 +73,7 @@ pub enum Listed {
     No,
 }
 
-/// The first step of the membership.
+/// The first step of the membership state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// Create a cluster with a new UUID and token.

@@ -43,7 +43,7 @@ pub enum Submission {
     Nothing(u64),
     /// The content is stored already. The existing deploy is extended to more hosts.
     Extend(u64, Box<DeployRecord>),
-    /// A deploy with a new number.
+    /// The directory is stored as a new deploy, with a new number.
     Store,
 }
 
@@ -195,7 +195,7 @@ impl Deploys {
     }
 
     /// The number of the next deploy: one more than the highest number in the store or in
-    /// `running`, the deploys that hosts run.
+    /// `running`. `running` lists the deploys that hosts run.
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
         let known = self.known.keys().chain(&self.unknown).copied().chain(running);
         known.max().unwrap_or_default().saturating_add(1)

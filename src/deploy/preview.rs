@@ -22,8 +22,8 @@ use crate::spec::Value;
 /// The simulated time between the old and the new graph. It is long enough for every delay of a
 /// collect rule to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
-/// How many times the preview advances its clock at most, to let the `wait` of a collect rule
-/// expire.
+/// The maximum number of times that the preview advances its clock to let the `wait` of a collect
+/// rule expire.
 const WAITS_MAX: usize = 100;
 
 /// The input of a preview: the hosts that run deploys, the exports and the site settings.

@@ -60,7 +60,8 @@ pub enum HostState {
         /// The deploy that the host continues to run instead.
         keeps: Option<u64>,
     },
-    /// The host keeps this deploy, which the store does not have any more.
+    /// The host still runs the deploy with this number, although the store no longer has that
+    /// deploy.
     Kept(u64),
     /// The host's agent runs and has reported nothing.
     Silent,
@@ -174,7 +175,7 @@ impl HostState {
     }
 }
 
-/// The states of all hosts. Hosts count as busy until all of them have received the same exports,
+/// The states of all hosts. A host counts as busy until all hosts have received the same exports,
 /// because a late export can still change a host's graph.
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,

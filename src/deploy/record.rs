@@ -111,7 +111,7 @@ impl DeployRecord {
         (record.v == VERSION).then_some(record)
     }
 
-    /// The number of pieces of the data.
+    /// The number of pieces that the data is split into.
     pub fn pieces(&self) -> u64 {
         self.size.div_ceil(PIECE_BYTES as u64)
     }
@@ -138,7 +138,7 @@ fn all_data() -> String {
     format!("{PREFIX}deploy-data/")
 }
 
-/// The prefix of the data of one deploy, or of all.
+/// The key prefix for the data of one deploy, or of all deploys if `id` is `None`.
 pub fn data_prefix(id: Option<u64>) -> String {
     id.map_or_else(all_data, |id| format!("{}{id:020}/", all_data()))
 }

@@ -51,8 +51,8 @@ impl FromStr for Step {
 /// host are left out.
 ///
 /// If an earlier command has already deployed the same content to some hosts, `begun` is the record
-/// of that deploy. Its hosts then form the first step, so that the deploy continues only if they
-/// are healthy.
+/// of that deploy. Those hosts then form the first step, so that the new deploy continues only if
+/// they are healthy.
 ///
 /// # Errors
 /// No host is online.

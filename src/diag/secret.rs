@@ -113,7 +113,8 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // Hide the line if its parent fields are too far above, or if it belongs to no field.
+    // Hide the line if its parent fields are more than `ABOVE_BYTES` above it, or if it belongs to
+    // no field.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 
@@ -136,8 +137,9 @@ impl Indent {
         }
     }
 
-    /// A line above is a parent of this line if it starts left of the returned column. For a list
-    /// item, this includes the column of the dash, because YAML allows the list's key there.
+    /// Returns the indentation limit: an earlier line that starts left of this column is a parent
+    /// of this line. For a list item, a parent may also start in the column of the dash, because
+    /// YAML allows the list's key there.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

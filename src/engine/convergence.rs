@@ -10,7 +10,7 @@ pub(super) struct ConvergenceTimer {
     idle_time: Option<Duration>,
     /// Start of the current idle period.
     idle_since: Option<Timestamp>,
-    /// The last state that was reported.
+    /// Whether the engine last reported that it had converged.
     converged: bool,
 }
 

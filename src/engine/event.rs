@@ -70,7 +70,8 @@ pub enum Event {
         /// The values that the resource sends, by key. They are ignored if the run failed.
         sent: Fields,
     },
-    /// The time of [`Command::WakeAt`] has come. Does nothing if no timer is due.
+    /// The time requested with [`Command::WakeAt`] has been reached. The engine ignores this event
+    /// if no timer is due.
     Due,
     /// Runs all failed vertices again.
     Revive,
@@ -114,7 +115,8 @@ pub enum Command {
         /// The run to cancel.
         run: RunId,
     },
-    /// Send [`Event::Due`] at this time or shortly after it. Replaces the previous time.
+    /// Send [`Event::Due`] at this time or shortly after it. Replaces the previous `WakeAt`
+    /// request.
     WakeAt(Timestamp),
     /// The engine has converged (`true`), or has work again (`false`). The values alternate and
     /// start with `true`.

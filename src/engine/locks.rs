@@ -23,7 +23,7 @@ struct Lock {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Locks {
     by_semaphore: BTreeMap<Semaphore, Lock>,
-    /// Locks whose holders or queue changed since [`Locks::candidates`] returned them.
+    /// Locks whose holders or queue changed since [`Locks::candidates`] last picked them.
     changed: BTreeSet<Semaphore>,
     last_ticket: Ticket,
 }

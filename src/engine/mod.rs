@@ -64,8 +64,8 @@ pub struct Engine {
     /// The indexes in `slots` of the vertices that can start a run. They stay here while the engine
     /// is paused.
     ready: BTreeSet<usize>,
-    /// Slots whose state must be updated before the step ends. They are sorted by rank, so that
-    /// each is updated only once per step.
+    /// Slots whose state must be updated before the step ends. They are sorted by rank (topological
+    /// order), so that each is updated only once per step.
     marked: BTreeSet<(usize, usize)>,
     /// Runs of vertices that left the graph, by resource. A new vertex for the same resource waits
     /// for the old run, so that a resource never has two runs at once.
@@ -133,7 +133,7 @@ impl Engine {
         self.inherited_refreshes.clear();
     }
 
-    /// Returns the refreshes that no run has begun to handle, as pairs of sender and receiver.
+    /// Returns the refreshes for which no run has started yet, as pairs of sender and receiver.
     pub fn unhandled_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
         let of = |slot: &VertexState| {
             let to = slot.id.resource.clone();
@@ -297,7 +297,7 @@ impl Engine {
 
     fn start_ready(&mut self, now: Timestamp) {
         // Starting a run cannot change which other slots are ready. The vertex goes from pending to
-        // running, and its successors wait in both states.
+        // running, and both states make its successors wait.
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }

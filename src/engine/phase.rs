@@ -9,11 +9,12 @@ pub(super) struct Run {
     /// The vertex's count of reasons to run (`reasons`) when this run started. A reason that
     /// arrives later needs another run.
     pub(super) covered_reasons: u64,
-    /// When the run started, the successors had not yet been notified of an earlier change.
+    /// Whether, at the start of this run, the successors still had to be notified of an earlier
+    /// change.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,
-    /// Time at which the run is cancelled.
+    /// The time at which the run will be cancelled if it has not ended.
     pub(super) deadline: Option<Timestamp>,
     /// Cancellation was requested.
     pub(super) cancelled: bool,

@@ -13,7 +13,8 @@ pub(super) struct RemovedVertex {
     pub(super) vertex: VertexId,
     pub(super) run: RunId,
     pub(super) locks: Vec<Semaphore>,
-    /// When the run is cancelled; `None` if it has no deadline or was cancelled already.
+    /// The time at which the run will be cancelled; `None` if it has no deadline or was cancelled
+    /// already.
     pub(super) deadline: Option<Timestamp>,
     pub(super) cancelled: bool,
 }
@@ -119,8 +120,8 @@ impl Engine {
         }
     }
 
-    /// Handles a run that exceeded its timeout. If it changed something, the next successful run
-    /// notifies the successors.
+    /// Handles a run that exceeded its timeout. If that run changed something, the next successful
+    /// run notifies the successors.
     fn timed_out(&mut self, now: Timestamp, at: usize, ended: &Run, outcome: &Outcome) {
         let slot = &mut self.slots[at];
         slot.pending_change |= slot.counts_as_change(ended, outcome);

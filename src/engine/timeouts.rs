@@ -1,5 +1,5 @@
-//! Handles timers (deadlines, retries, polls, tokens), requests to rerun failed vertices, and
-//! shutdown.
+//! Handles timers (deadlines, retries, polls, rate limit tokens), requests to rerun failed
+//! vertices, and shutdown.
 
 use super::phase::Phase;
 use super::{Command, Engine, Mode, State, Timestamp};

@@ -43,7 +43,7 @@ pub(super) struct Successor {
 #[derive(Clone, Debug)]
 pub(super) struct VertexState {
     pub(super) id: VertexId,
-    /// Every event of this resource counts as a change, as with a timer.
+    /// Whether every event of this resource counts as a change, as for a `timer` resource.
     pub(super) events_are_changes: bool,
     /// The vertex, shared with the graph.
     pub(super) vertex: Arc<Vertex>,
@@ -162,7 +162,7 @@ impl VertexState {
         self.pending_change = old.has_pending_change();
     }
 
-    /// The resources that sent this vertex a refresh after the latest run had started.
+    /// The resources that sent a refresh to this vertex after its latest run had started.
     pub(super) fn unhandled_refreshes(&self) -> impl Iterator<Item = &ResourceId> {
         let begun = self.reasons_at_latest_run();
         self.refreshes.iter().filter(move |(_, event)| **event > begun).map(|(from, _)| from)
@@ -375,7 +375,7 @@ impl VertexState {
         }
     }
 
-    /// Takes over the edges and their counts from the previous version of the resource.
+    /// Takes over the edges and the predecessor counts from the previous version of the resource.
     pub(super) fn take_edges(&mut self, old: VertexState) {
         (self.rank, self.gate) = (old.rank, old.gate);
         (self.successors, self.predecessors) = (old.successors, old.predecessors);

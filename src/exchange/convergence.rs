@@ -37,7 +37,7 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The number of the newest rolled-back deploy, once the host has processed that rollback.
+    /// The number of the newest deploy whose rollback the host has processed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.

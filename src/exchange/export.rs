@@ -91,7 +91,7 @@ impl Content {
     }
 }
 
-/// One export of one host that is live, which means that it has not expired.
+/// One live export of one host. An export is live until it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
     /// The export's address in the store.

@@ -1,4 +1,4 @@
-//! Replaces single resources of a graph without compiling the others.
+//! Replaces individual resources of a graph without compiling the whole graph again.
 //!
 //! The functions return `None` if other resources may be affected. This happens if a resource is
 //! added or removed, if its path changes, or if its `recv` changes.

@@ -1,4 +1,5 @@
-//! Compiles a program and the resources of other hosts to a graph.
+//! Compiles a parsed graph file (`Program`) and the resources collected from other hosts into a
+//! graph.
 //!
 //! A mistake in a resource from another host does not stop this host's graph. The resource is
 //! omitted and reported.
@@ -144,8 +145,8 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 }
 
 /// The declared edges whose ends are both in the graph. A resource that is not collected yet has no
-/// edges yet. Edges with the same ends are merged into one edge. It has the first name among them,
-/// and it has `notify` if any of them has.
+/// edges yet. Edges with the same ends are merged into one edge. The merged edge takes its name
+/// from the first edge that has one, and notifies if any of these edges does.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

@@ -1,6 +1,6 @@
 //! Finds cycles among declared edges, and names all their members.
 //!
-//! The resources that an edge names need not exist, since a cycle is an error either way.
+//! A cycle is an error even if its edges refer to resources that do not exist.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};

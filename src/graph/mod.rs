@@ -109,7 +109,7 @@ pub struct Edge {
     pub notify: bool,
     /// Whether the edge is declared or automatic.
     pub origin: EdgeOrigin,
-    /// A label; not unique.
+    /// The edge's name. Several edges may have the same name.
     pub name: Option<String>,
 }
 

@@ -53,7 +53,7 @@ impl fmt::Debug for Built {
 pub struct FieldMistake {
     /// The field with the mistake, or `None` if it concerns the whole resource.
     pub field: Option<&'static str>,
-    /// The message. Its position is the value of the field, or else the name of the resource.
+    /// The message. It points to the field's value, or else to the resource's name.
     pub diagnostic: Diagnostic,
 }
 
@@ -74,8 +74,8 @@ pub struct ResourceSpec {
     pub hosts: Option<Arc<HostSelector>>,
     /// The position of the resource's name in the graph file.
     pub span: Span,
-    /// The positions of the field values in the graph file. Empty if the resource has another
-    /// source.
+    /// The positions of the field values in the graph file. Empty if the resource does not come
+    /// from a graph file.
     pub field_spans: Vec<(&'static str, Span)>,
     /// The built resource. Empty if the resource is only exported.
     pub built: Built,
@@ -90,9 +90,10 @@ impl ResourceSpec {
         found.map_or(self.span, |(_, span)| *span)
     }
 
-    /// Builds the resource and caches the result. Returns all mistakes in the fields, or an empty
-    /// list if the kind is unknown. A resource with `hosts` is not cached. If it were, an agent
-    /// whose graph file describes many hosts would keep the resources of all these hosts in memory.
+    /// Builds the resource and caches the result. Returns all mistakes in the fields. An unknown
+    /// kind does not count as a mistake here. A resource with `hosts` is not cached. If it were, an
+    /// agent whose graph file describes many hosts would keep the resources of all these hosts in
+    /// memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         // Validate with placeholders for relative paths. `locate` sets the real paths later.
@@ -167,7 +168,7 @@ fn find<'a>(kinds: &[&'a Kind], id: &ResourceId) -> Option<&'a Kind> {
 /// One edge as declared: `from` runs first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EdgeSpec {
-    /// A label. It need not be unique.
+    /// The edge's name. It need not be unique.
     pub name: Option<String>,
     /// The resource that runs first.
     pub from: ResourceId,

@@ -1,4 +1,4 @@
-//! Tests of compiling, with a special kind that manages a path.
+//! Tests graph compilation, using a test kind that manages a path.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::kind::test_run::{built, context};
 use crate::kind::{Context, FieldError, Hints, Kind, Outcome, Watch};
 use crate::spec::{Export, Value};
 
-/// A kind that treats its name as the managed path. It rejects resources with a field `bad`.
+/// A kind that treats the resource name as the managed path. It rejects resources with a field
+/// `bad`.
 static THING: Kind = Kind::new("thing", &[], |id, fields| {
     if fields.contains_key("bad") {
         let one = |field| FieldError { field, message: "is bad".to_owned(), help: None };
@@ -295,7 +296,7 @@ fn has_cycle(edges: &[(usize, usize)]) -> bool {
     (0..9).any(|name| after[name][name])
 }
 
-/// Whether `to` comes after `from`.
+/// Whether `to` is reachable from `from`.
 fn path(edges: &[(usize, usize)], from: usize, to: usize) -> bool {
     let mut reached = [false; 9];
     reached[from] = true;

@@ -1,9 +1,9 @@
 //! Opens the directory of a file once. All later operations on the file use that directory handle.
 //!
 //! A symbolic link in the path is followed only if no other user can have created it. A link is
-//! trusted if it belongs to root or to the agent's user. It is also trusted if only these two users
-//! control its directory. Without this check, the owner of a directory in the path could redirect
-//! the agent to any place.
+//! trusted if it belongs to root or to the agent's user. It is also trusted if one of these two
+//! users owns its directory and nobody else can write there. Without this check, the owner of a
+//! directory in the path could redirect the agent to any place.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -74,8 +74,8 @@ pub(super) struct OpenDirectory<'a> {
     kept: bool,
 }
 
-/// Caches the last opened directory for later runs of resources. Clones share the cache. If a
-/// resource depends on another one, its run opens the directory again. The earlier run may have
+/// Caches the last opened directory for later runs of resources. Clones share the cache. A resource
+/// that depends on another resource opens the directory again, because the other resource may have
 /// changed where the path leads.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
@@ -97,7 +97,7 @@ struct Kept {
     turn: Asked,
 }
 
-/// Whether this thread has requested the lock for changing the directory.
+/// Whether this thread has requested the lock for modifying the directory.
 #[derive(Debug)]
 enum Asked {
     Not,
@@ -109,8 +109,8 @@ enum Asked {
 }
 
 impl OpenDirectories {
-    /// Creates a cache for the last opened directory. Threads that share `turns` change a directory
-    /// one at a time. `OpenDirectories::default()` neither caches nor waits.
+    /// Creates a cache for the last opened directory. Among threads that share `turns`, only one at
+    /// a time modifies a given directory. `OpenDirectories::default()` neither caches nor waits.
     pub fn keeping(turns: &DirectoryTurns) -> Self {
         OpenDirectories(Some(Arc::new(ThreadState {
             kept: Mutex::default(),

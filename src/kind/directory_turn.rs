@@ -1,4 +1,4 @@
-//! Lets one thread at a time change a directory.
+//! Lets only one thread at a time modify a directory.
 //!
 //! The kernel has its own lock for each directory, but threads that wait for that lock spin and
 //! waste processor time. The wait in this module has a timeout, after which the thread continues

@@ -1,8 +1,8 @@
 //! Reads typed fields when a resource is built, and formats error messages that several kinds
 //! share.
 //!
-//! A field counts as absent if its value does not have the type that the kind declares. The code
-//! that created the fields has already checked the types.
+//! The code that created the fields has already checked their types. If a value still has a type
+//! other than the one that the kind declares, the field counts as absent.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

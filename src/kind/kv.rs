@@ -157,12 +157,12 @@ enum Action {
     Remove,
 }
 
-/// The result of one read and write.
+/// The result of one attempt to read and then write the key.
 enum Tried {
     Done(Outcome),
-    /// The store rejected the write, because the key changed after the read. If the write request
-    /// was sent twice, its first copy may have caused that change. In that case, the string
-    /// describes the write.
+    /// The store rejected the write, because the key changed after the read. A write is sent again
+    /// if its answer is lost, so the first copy of this write may have caused that change. In that
+    /// case, the string describes the write.
     Refused(Option<String>),
 }
 

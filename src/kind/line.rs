@@ -75,7 +75,7 @@ fn inverse(fields: &Fields) -> Option<Fields> {
     Some(inverse)
 }
 
-/// A `line` manages one line of its file, so several of them can share the file.
+/// A `line` resource manages only one line, so several `line` resources can share a file.
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
     Some(str_field(fields, "content")?.trim().to_owned())
 }

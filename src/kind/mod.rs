@@ -204,8 +204,8 @@ impl Kind {
         (self.subject)(id, fields)
     }
 
-    /// A name for the object that a resource manages. Resources that manage the same object return
-    /// the same name.
+    /// A name for the whole object that a resource changes, used to find conflicts. For example,
+    /// all `line` resources of one file return the path of that file.
     pub fn keeps(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.keeps)(id, fields)
     }
@@ -298,9 +298,9 @@ pub struct Context {
     pub state_dir: Arc<Path>,
     /// Whether the run may make changes. Otherwise it only checks.
     pub apply: bool,
-    /// Whether this run is a refresh: a resource that notifies this resource has changed.
+    /// Whether this run is a refresh: another resource has changed and notified this resource.
     pub refresh: bool,
-    /// Receives the values that the run sends to other resources.
+    /// Holds the values that the run sends to other resources.
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of announced moves. It is far above the number of concurrent runs. When the
-/// limit is reached, all announcements are dropped. Otherwise, announcements for watches that no
-/// longer exist would pile up.
+/// limit is reached, all announcements are dropped. Without a limit, announcements for watches that
+/// no longer exist would pile up.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// The agent's own file renames whose inotify events have not arrived yet. Clones share the list.

@@ -84,7 +84,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Tar { path, inputs, format }) as Arc<dyn Resource>)
 }
 
-/// The inputs by their names in the archive.
+/// Maps each input's name in the archive to its path.
 fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<OsString, PathBuf> {
     let mut inputs = BTreeMap::new();
     if paths.is_empty() && !reader.has("inputs") {
@@ -217,7 +217,7 @@ fn in_words(path: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot store {}: {}", path.display(), reason(error)))
 }
 
-/// A file that must have exactly as many bytes as its header declares.
+/// An input file that must have exactly the size that its tar header declares.
 struct Exact {
     file: io::Take<File>,
     left: u64,

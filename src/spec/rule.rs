@@ -67,7 +67,7 @@ pub struct FullRule {
 }
 
 impl FullRule {
-    /// Whether both versions of the rule select the same exports.
+    /// Whether `other`, another version of this rule, selects the same exports.
     pub fn takes_as(&self, other: &FullRule) -> bool {
         self.id == other.id
             && self.hosts == other.hosts

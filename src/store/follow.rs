@@ -309,7 +309,7 @@ mod tests {
         }
         let mut messages = follow(Arc::clone(&store) as Arc<dyn Store>, "/a/");
         assert_eq!(next(&mut messages).await, "reset 3");
-        // The watch was rejected, so it misses both changes.
+        // The store rejects the watch, so the watch misses the next two changes.
         put(&store, "/a/put", "new").await;
         let delete = vec![Op::Delete { key: "/a/gone".to_owned() }];
         store.inner.txn(Txn { when: Vec::new(), then: delete }).await.unwrap();

@@ -289,7 +289,7 @@ impl State {
         Ok(())
     }
 
-    /// Makes the writes in one new revision. Without any change, there is no new revision.
+    /// Applies the writes as one new revision. If they change nothing, no revision is created.
     fn write(&mut self, ops: Vec<Op>) {
         let revision = self.revision + 1;
         for op in ops {

@@ -41,8 +41,7 @@ fn good(said: Said) -> Said {
     said
 }
 
-/// A graph that exports a file with this content and the host's name, and collects such files of
-/// all hosts.
+/// A graph that exports the file `f-NAME` with this content, and collects the files of all hosts.
 fn exchanging(name: &str, content: &str) -> String {
     format!(
         "graph: g

@@ -1,4 +1,4 @@
-//! Hosts of a cluster and the answers of `quorate cluster …` on them.
+//! Test helpers that start the hosts of a cluster and run `quorate cluster …` on them.
 
 use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;

@@ -63,7 +63,7 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
     hosts[0].until("one voter", |report| up(report) == 1 && report["cluster"]["epoch"] == 1);
     assert_eq!(get(&hosts[0], "a").as_deref(), Some("kept"));
     assert_eq!(archives(&hosts[0], "before-recover"), 1);
-    // The old members learn that they were removed, and join as new ones.
+    // The old members learn that they were removed, and join as new members.
     let seed = hosts[0].client_url();
     hosts[1].join(3, Some(&seed));
     hosts[2].join(3, Some(&seed));

@@ -49,7 +49,7 @@ fn process(id: i32) -> PathBuf {
     PathBuf::from(format!("/proc/{id}"))
 }
 
-/// The number after a name in a file of `/proc`.
+/// The number on the line that starts with `name` in a `/proc` file.
 fn number(file: &Path, name: &str) -> u64 {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix(name));

@@ -1,4 +1,5 @@
-//! Three hosts that follow deploys, a directory to deploy, and the answers of `quorate deploy`.
+//! Test helpers: three hosts that apply deploys, a directory to deploy, and checks for the output
+//! of `quorate deploy`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -58,7 +59,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// One voter and two clients. No other cluster of three agents starts as fast.
+    /// Starts one voter and two clients. This is the fastest way to start three agents.
     pub(crate) fn new() -> Cluster {
         let mut cluster = Cluster::of(&["h1", "h2", "h3"]);
         cluster.start(&["h1", "h2", "h3"]);
@@ -66,7 +67,8 @@ impl Cluster {
         cluster
     }
 
-    /// Three hosts whose file `motd` contains "one". The directory already contains "two".
+    /// Three hosts whose file `motd` contains "one". In the directory to deploy, `motd` already
+    /// contains "two".
     pub(crate) fn before_second_deploy() -> Cluster {
         let cluster = Cluster::new();
         cluster.manages(&["motd"]);
@@ -103,7 +105,7 @@ impl Cluster {
         Cluster { hosts, agents: BTreeMap::new(), folder }
     }
 
-    /// Starts agents that follow deploys.
+    /// Starts agents that get their graph from deploys.
     pub(crate) fn start(&mut self, names: &[&str]) {
         names.iter().for_each(|name| self.start_with(name, &["empty"]));
     }

@@ -54,7 +54,8 @@ impl Secure {
         path
     }
 
-    /// Deploys a directory with this text from the other machine.
+    /// Runs `quorate deploy` from outside the cluster. The deployed graph has one resource, named
+    /// `text`.
     fn deploy(&self, text: &str, words: &[&str]) -> Said {
         let site = self.folder.path().join("site");
         fs::create_dir_all(&site).expect("a folder");

@@ -64,7 +64,7 @@ fn collecting() -> Cluster {
     cluster
 }
 
-/// Writes the file of `h3`, which exports these names.
+/// Writes a graph file for `h3` that exports files with these names.
 fn exports(cluster: &Cluster, names: &[&str]) {
     let one = |name: &&str| format!("  - {{name: \"@@{name}\", content: {name}}}\n");
     let text: String = names.iter().map(one).collect();

@@ -1,4 +1,5 @@
-//! A host that loses the store after a new deploy returns to its previous deploy.
+//! If a host loses its connection to the store after a new deploy, it returns to its previous
+//! deploy.
 //!
 //! These tests simulate the loss by stopping the store. The toolkit's tests cut the network of a
 //! container instead.

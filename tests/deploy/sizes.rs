@@ -31,7 +31,7 @@ fn fifty_of_300_deploys_stay_and_can_be_restored() {
         let all = some.iter().flat_map(of).collect();
         cluster.with_store(|store| async move { put(&store, all).await });
     }
-    // Deploys that hosts run are kept.
+    // Wait until all hosts run the newest deploy, because a deploy that is in use is never deleted.
     cluster.gets("h1", "motd", "10019");
     cluster.all_converge();
     cluster.write("site.yaml", &graph);

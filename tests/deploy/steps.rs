@@ -1,4 +1,4 @@
-//! `--steps` deploys to more and more hosts, and rolls back when a host fails.
+//! `--steps` deploys to more hosts in each step, and rolls back when a host fails.
 
 use std::fs;
 use std::process::Stdio;

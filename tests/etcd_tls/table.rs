@@ -24,7 +24,7 @@ enum Deed {
     ExportAsOther,
     /// A write to the key of a `kv` resource.
     Write,
-    /// A write to a host's labels or decommissioning, which affect whether the host can be a voter.
+    /// A write that labels or decommissions a host. Both affect whether the host can be a voter.
     DecideWhoVotes,
     ChangeMembers,
     /// A write to the record that links a host to its member. This record grants access to the CA

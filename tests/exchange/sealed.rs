@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::{Agent, Etcd, LONG, wait_for};
 
-/// The secret that no other host may read.
+/// The secret that only the exporting host and its recipients may read.
 const SECRET: &str = "correct-horse-battery-staple";
 
 /// A graph that exports a file only for two other hosts.
@@ -80,8 +80,8 @@ fn holds(bytes: &[u8]) -> bool {
     bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes())
 }
 
-/// Checks that the secret does not leak into the store, command output or files. Only the files
-/// that should contain the secret may contain it.
+/// Checks that the secret does not leak into the store, command output or files. Only the graph
+/// file of `web1` and the files collected by `lb1` and `lb2` may contain it.
 fn assert_hidden(folder: &Path, etcd: &Etcd) {
     for entry in stored(etcd) {
         assert!(!holds(&entry.value), "in the store: {}", entry.key);

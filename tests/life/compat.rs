@@ -96,7 +96,8 @@ fn state_of_released_version_opens() {
     }
     assert!(wrong.is_empty(), "missing in what is printed now: {wrong:#?}");
 
-    // The password was generated once and is in a file.
+    // The managed files must be unchanged. One contains a generated password, which must not be
+    // generated again.
     let sums = fs::read_to_string(folder.path().join("out/files.sha256")).expect("stored sums");
     for line in sums.lines() {
         let (sum, name) = line.split_once("  ").expect("a sum and a name");
@@ -110,8 +111,8 @@ fn state_of_released_version_opens() {
     fs::remove_dir_all(FILES).expect("the files of this test");
 }
 
-/// Collects keys of an old answer that a new one lacks. In lists, only the first element is
-/// compared.
+/// Collects the JSON keys that are in the old output but not in the new output. In lists, only the
+/// first element is compared.
 fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {

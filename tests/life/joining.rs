@@ -40,7 +40,8 @@ fn joining_host_killed_at_any_step_joins_at_next_start() {
     }
 }
 
-/// Each host skips itself in the list of seeds, whichever of its names the list uses.
+/// A host skips its own URL in the list of seeds, even if that URL uses another name, such as
+/// `localhost`.
 #[test]
 fn hosts_with_the_same_seed_form_a_cluster() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -64,7 +65,7 @@ fn stand_in(host: &Host, does: &str) -> PathBuf {
     path
 }
 
-/// Two other hosts join within 40 s although the first joining host never serves.
+/// Two other hosts join within 40 s although the first joining host never serves clients.
 fn others_join_in_spite_of(what: &str, bad: impl FnOnce(&Host, &Host) -> Agent) {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
     let first = seed.start(&[]);

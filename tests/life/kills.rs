@@ -64,7 +64,7 @@ fn founds(after: Duration) {
     kill(&host, &mut agent);
 }
 
-/// Three hosts, of which the third leaves and joins.
+/// Three hosts. The third host repeatedly leaves and joins the cluster.
 struct Site {
     hosts: [Host; 3],
     agents: Vec<Agent>,

@@ -1,5 +1,6 @@
-//! A start with a missing, changed, empty or additional option never deletes a file that the host
-//! managed or collected. The options come from the program's own help.
+//! An agent that starts with a missing, changed, empty or additional option must never delete a
+//! file that the host managed or collected. The test takes the additional options from `quorate run
+//! --help`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -115,7 +116,7 @@ impl Site {
         self.wanted.iter().filter(|name| !there(name)).copied().collect()
     }
 
-    /// Starts the agent with these options and waits until it has done everything or was rejected.
+    /// Starts the agent with the mistake `wrong` in its options, and waits until it exits.
     fn run(&self, wrong: &Wrong) {
         let folder = tempfile::tempdir().expect("a folder");
         let mut words = ["--max-runtime".to_owned(), DECIDES.to_owned()].to_vec();
@@ -147,7 +148,7 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Keep the host name, because the machine would still have it.
+        // Keep `--hostname`. A real machine would keep its host name without this option.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

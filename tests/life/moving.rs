@@ -66,9 +66,9 @@ fn member_is_listed_at_its_new_address_after_a_move() {
     assert!(written.gap < Duration::from_secs(2), "{written:?}");
 }
 
-/// A member was removed while it was down, and the other members now have new peer URLs, so its
-/// etcd cannot reach them. They are also frozen while its agent starts, so the agent learns of the
-/// removal only later.
+/// h3 is removed while it is down. h1 and h2 then get new peer URLs, so the etcd of h3 cannot reach
+/// them. Their etcds are frozen while the agent of h3 starts, so it learns of the removal only
+/// later.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();

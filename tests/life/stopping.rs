@@ -83,8 +83,8 @@ fn writes_continue_after_first_host_leaves() {
     assert_eq!(phases, ["none", "none", "member"]);
 }
 
-/// An agent first polls a new cluster after a few seconds. In this test, the first host leaves
-/// before that poll, so it does not know the other hosts yet.
+/// An agent waits a few seconds before its first poll of a new cluster. In this test, the first
+/// host leaves before that poll, so it does not know the other hosts yet.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -155,7 +155,7 @@ fn second_signal_skips_waits_and_third_ends_everything() {
     }
     hosts[2].signal_etcd(Signal::SIGCONT);
     let again = [hosts[0].start(&[]), hosts[1].start(&[&hosts[0]])];
-    // The first signal may have been enough to leave the cluster. The host then joins again.
+    // A host may have left the cluster after the first signal. In that case, it joins again.
     healthy(&again.each_ref(), 3);
 }
 

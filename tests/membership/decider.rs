@@ -214,8 +214,8 @@ impl World {
         fence: LeaderClaim,
     ) {
         let (seen, observation) = looked;
-        // Lose requests for membership changes more often than other requests, because the test
-        // must cover recovery from these losses.
+        // Simulate extra message loss for membership changes, because the test must cover recovery
+        // from these losses.
         let luck = match (self.ask(i), self.dice.below(10)) {
             (Some(Luck::Lost) | None, _) | (_, 0) => Luck::Lost,
             (_, 1) => Luck::Mute,

@@ -478,7 +478,7 @@ impl World {
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 
-    /// Kills the leader's host while a membership change is open.
+    /// Kills the leader's host while a membership change is in progress.
     fn interrupt(&mut self) {
         let Some(i) = self.etcd.leader.and_then(|leader| self.host_of(leader)) else { return };
         self.disturbed = self.now;
@@ -494,9 +494,9 @@ impl World {
         }
     }
 
-    /// Deletes the data of a member, but only if the cluster can tolerate the loss. It cannot while
-    /// a healthy voter is being removed, because the controller may base that removal on an
-    /// observation that is two seconds old.
+    /// Deletes the data of a member, but only if the cluster can tolerate the loss. The cluster
+    /// cannot tolerate it while a healthy voter is being removed: the controller may base that
+    /// removal on an observation that is two seconds old.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

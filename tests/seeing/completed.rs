@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{PROGRAM, Site, wait_for};
 
-/// Two exports. The name of one is also a shell glob that matches a file in the folder.
+/// Two exports. The name `kv[ab]` is also a shell glob that matches a file in the folder.
 const EXPORTS: &str = "\
 graph: site
 resources:
@@ -58,7 +58,7 @@ impl Desk {
         Desk(site)
     }
 
-    /// The output of a shell for a script, or nothing if the shell is not installed.
+    /// Runs a script in `shell` and returns its output, or `None` if the shell is not installed.
     fn asks(&self, shell: &str, script: &str, words: &[&str]) -> Option<BTreeSet<String>> {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new(shell);

@@ -179,7 +179,7 @@ impl Agent {
         Event::Graph(self.graph.clone())
     }
 
-    /// Replaces all known exports and presences. Returns true if the exports differ.
+    /// Replaces all known exports and presence records. Returns true if the exports have changed.
     pub(crate) fn reset(&mut self, exports: Snapshot, presence: Snapshot) -> bool {
         self.seen = exports.revision.min(presence.revision);
         let differs = self.roster.replace(&keys::exports_prefix(), exports);
@@ -187,7 +187,7 @@ impl Agent {
         self.roster.replace(&keys::presence_prefix(), presence) || differs || first
     }
 
-    /// Applies changes. Returns true if the exports differ.
+    /// Applies changes. Returns true if the exports have changed.
     pub(crate) fn change(&mut self, batch: Batch) -> bool {
         self.seen = self.seen.max(batch.revision);
         self.roster.apply(batch.changes)

@@ -51,7 +51,7 @@ struct Host {
     /// dropped.
     link: u64,
     connected: bool,
-    /// When the last event that was sent to this host arrives. The next event must not arrive
+    /// The arrival time of the last event sent to this host. The next event must not arrive
     /// earlier.
     arrival: u64,
     refreshed: u64,

@@ -30,8 +30,8 @@ const BLOCK: u16 = 100;
 struct Block {
     next: u16,
     end: u16,
-    /// The lock file of the block, held while this program runs. Without it, another test program
-    /// could take a port between its check and its use.
+    /// The lock file of the block, held while this program runs. Without the lock, another test
+    /// program could take a port after this program has found it free.
     _ours: File,
 }
 

@@ -88,7 +88,7 @@ impl Host {
         format!("http://127.0.0.1:{}", self.peer)
     }
 
-    /// The arguments after `run` of a member in a cluster of three.
+    /// The `quorate run` arguments for a member of a three-voter cluster.
     pub(crate) fn words(&self, seeds: &[&Host]) -> Vec<String> {
         self.words_for(seeds, &["empty"])
     }

@@ -1,4 +1,4 @@
-//! A child process that cannot outlive its test, and that a test cannot wait for forever.
+//! A child process that cannot outlive its test. Waiting for it always has a time limit.
 
 use std::process::{Child, Command, ExitStatus};
 

@@ -1,4 +1,4 @@
-//! Timers, watched commands, messages and keys, and commands that fail or run as another user.
+//! Timers, `watchcmd`, `msg` and `kv` resources, and commands that fail or run as another user.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

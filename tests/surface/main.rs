@@ -1,6 +1,6 @@
 //! Compatibility with the YAML files of mgmt. One table names a test for each of the 68 files in
 //! mgmt's `examples/yaml`. Another table does so for mgmt's shell tests about YAML. The tests use
-//! graphs of their own, with shorter times.
+//! their own graphs, with shorter sleeps and intervals.
 
 #[path = "../support/mod.rs"]
 mod support;

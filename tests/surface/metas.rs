@@ -101,7 +101,7 @@ fn polled_file_heals_at_next_poll() {
     }
     let watched = healed_after(&site, "watched", 5);
     assert!(watched < Duration::from_secs(1), "{watched:?}");
-    // The agent restores the first change when it polls. The second change then has to wait for a
+    // The agent reverts the first change when it polls. The second change then has to wait for a
     // whole poll interval.
     healed_after(&site, "slow", 5);
     let slow = healed_after(&site, "slow", 5);

@@ -146,8 +146,8 @@ fn both_sides_of_a_diamond_run_at_once() {
     done.took("exec2", 3 * TEN);
 }
 
-/// A chain of three and a separate command. They are named after the package and service resources
-/// that they stand in for.
+/// A chain of three commands, and one independent command. They are named after the package and
+/// service resources that they stand in for.
 const NAMED: Steps<'_> = Steps {
     steps: &[("pkg10", TEN), ("svc10", TEN), ("exec10", TEN), ("pkg15", TEN * 3 / 2)],
     edges: &[("pkg10", "svc10"), ("svc10", "exec10")],

@@ -1,5 +1,5 @@
-//! Examples with unsupported kinds and forms. The agent rejects each and names what it does not
-//! support.
+//! mgmt examples that use unsupported kinds or syntax. The agent rejects each example and names the
+//! unsupported feature.
 
 use super::{answer, refused};
 

@@ -52,7 +52,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Whether nodes can be plain processes.
+/// Checks whether nodes can run as plain processes, without containers.
 fn local() -> Finding {
     let (fine, text) = match Engine::local() {
         Ok(_) => (true, "plain processes on 127.0.x.y: cluster up --engine local".to_owned()),
@@ -93,8 +93,8 @@ const TRIALS: [(&str, &str, &str); 5] = [
 /// possible.
 type Trial = Option<Result<(), String>>;
 
-/// Whether containers have an init program. Podman does not report this, so the result of a test
-/// container is used.
+/// Whether containers have an init program. Podman does not report this, so the check relies on
+/// whether a test container ran.
 fn init(named: &str, trial: &Trial) -> Finding {
     let (fine, needed, text) = match (named, trial) {
         ("", Some(Ok(()))) => (true, true, "works; the engine does not report its name".to_owned()),

@@ -87,7 +87,7 @@ impl Hangup {
     }
 }
 
-/// Runs a command on its own runtime, and converts signals to [`Stop`].
+/// Runs a command on a new async runtime, and passes stop signals to the command through [`Stop`].
 pub(crate) fn block_on<F, W>(work: W) -> anyhow::Result<ExitCode>
 where
     W: FnOnce(Stop) -> F,

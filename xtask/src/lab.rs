@@ -147,7 +147,7 @@ impl Lab {
         (1..=self.spec.nodes).map(names::node).collect()
     }
 
-    /// Runs a shell command in a node with `COLUMNS=80`, and joins both output streams. After
+    /// Runs a shell command in a node with `COLUMNS=80`, and merges stdout and stderr. After
     /// `timeout`, it kills the command and all processes that the command started.
     pub(crate) fn exec(
         &self,
@@ -318,7 +318,8 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
     })
 }
 
-/// Runs the nodes' agent on this machine and returns its output. Builds the agent if needed.
+/// Runs the nodes' agent binary directly on this machine and returns its output. Builds the agent
+/// if needed.
 ///
 /// # Errors
 /// The agent does not build, or it ends with an error.

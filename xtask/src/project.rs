@@ -1,5 +1,6 @@
-//! The names and paths of quorate that clusters and books need: its program, the paths in a node,
-//! and the names of images. To adapt the toolkit to another project, change these constants first.
+//! Constants that are specific to quorate: the name of its program, the paths in a node, and the
+//! names of images. The cluster and book commands use them. To adapt the toolkit to another
+//! project, change these constants first.
 
 /// The file name of the agent's binary.
 pub(crate) const AGENT: &str = "quorate";

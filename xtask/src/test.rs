@@ -1,8 +1,9 @@
 //! `cargo xtask test` builds and runs all kinds of tests, and counts the results.
 //!
 //! Without a container engine, tests that need one are skipped with a note. On CI, a missing engine
-//! is a failure. Up to three failed tests run a second time, one at a time. The table names the
-//! tests that passed only on the second attempt. A test that hangs is killed and counts as failed.
+//! is a failure. If at most three tests of a kind fail, they run a second time, one at a time. The
+//! table names the tests that passed only on the second attempt. A test that hangs is killed and
+//! counts as failed.
 
 mod kinds;
 mod outcome;
@@ -112,9 +113,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(if outcome::total(&rows).failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs kinds of tests one after another. With `live`, their output is printed immediately.
-/// Otherwise, the output of each kind is printed when it has ended. A kind that cannot run gives an
-/// inner error with its row for the table.
+/// Runs the given kinds of tests one after another. With `live`, their output is printed
+/// immediately. Otherwise, the output of each kind is printed when it has ended. For a kind that
+/// cannot run, the returned list contains `Err` with its row for the table of results.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,
@@ -275,8 +276,8 @@ impl<'a> FirstRun<'a> {
         Ok(FirstRun { kind, means, tally, status, took: started.elapsed() })
     }
 
-    /// Repeats the failed tests, if there are only a few. No other tests may be running. Returns
-    /// one row, and a second one if property tests are counted separately.
+    /// Repeats the failed tests, if there are only a few. Call this only when no other tests are
+    /// running. Returns one table row, and a second one if property tests are counted separately.
     fn finish(self) -> anyhow::Result<Vec<Row>> {
         let FirstRun { kind, means, mut tally, mut status, took } = self;
         let (started, again) = (Instant::now(), tally.tests_to_repeat());

@@ -45,8 +45,7 @@ pub(super) struct Follower {
 struct FollowerState {
     /// The deploys in the store, once they have been read.
     known: Option<Deploys>,
-    /// Whether an operator has allowed the agent to use the store, although the running deploy is
-    /// missing from it.
+    /// Whether an operator has allowed the agent to use a store that lacks the running deploy.
     accepts: bool,
     running: Option<RunningDeploy>,
     /// The hashes of the running deploy's input files.
@@ -108,8 +107,8 @@ impl Follower {
         }
     }
 
-    /// Reports a rollback to the agent's loop. The report waits until the loop has been sent the
-    /// deploy that the rollback restores.
+    /// Reports a rollback to the agent's loop. The report is delayed until the restored deploy has
+    /// been sent to the loop.
     async fn report_rollback(&self, state: &mut FollowerState) {
         let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
         if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
@@ -173,9 +172,9 @@ impl Follower {
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // A deploy gets a trial only if it is newer than the saved deploy, because a failed trial
-        // returns to the saved deploy. For a first deploy, there is none to return to. After a
-        // rollback, a return would undo the rollback.
+        // After a failed trial, the host returns to the saved deploy. So a deploy gets no trial if
+        // nothing is saved yet. A deploy that is not newer than the saved one gets no trial either,
+        // because returning could undo a rollback.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -213,9 +212,9 @@ impl Follower {
             "lost contact with the cluster after a deploy, returning to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The return fails if the previous deploy no longer compiles. The agent then keeps the new
-        // deploy, so wait until the store answers again and save the new deploy then. If the return
-        // succeeds, `graph_changed` cancels this wait.
+        // If the previous deploy no longer compiles, the agent keeps the new one. To cover that
+        // case, wait until the store answers again, and then save the new deploy. If the previous
+        // deploy does compile, `graph_changed` cancels this wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

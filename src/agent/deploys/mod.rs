@@ -1,4 +1,4 @@
-//! Lets an agent without a graph file follow deploys. Tracks the running deploy and the last
+//! Follows deploys for an agent that has no graph file. Tracks the running deploy and the last
 //! rejection.
 
 mod fetch;

@@ -114,7 +114,8 @@ impl Reader {
         Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
     }
 
-    /// Changes the state directory on a thread that may block. A failure is only logged.
+    /// Runs `change`, which writes to the state directory, on a thread that may block. A failure is
+    /// only logged.
     pub(super) async fn save(
         &self,
         change: impl FnOnce(Storage) -> io::Result<()> + Send + 'static,

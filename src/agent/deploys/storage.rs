@@ -23,7 +23,7 @@ const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
 /// How many abandoned deploys a host remembers. A host abandons a deploy that cuts it off from its
-/// cluster. The number equals the number of deploys that the store keeps.
+/// cluster. The store keeps the same number of deploys.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;

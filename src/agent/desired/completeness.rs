@@ -32,7 +32,7 @@ pub(in crate::agent) struct Completeness {
 }
 
 impl Completeness {
-    /// Records whether the store is available, and computes until when more exports may arrive.
+    /// Records whether the store is available, and computes how long to wait for more exports.
     pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
         let live = view.state == StoreState::Live;
         if live && !self.is_live {

@@ -18,10 +18,10 @@ struct Instance {
     instance: String,
 }
 
-/// Reads the identity, or creates one if it is missing or damaged.
+/// Reads the ID, or creates one if it is missing or damaged.
 ///
-/// An identity that cannot be saved lasts only until the agent exits. After a restart, the agent
-/// must then wait until its old presence record expires.
+/// An ID that cannot be saved lasts only until the agent exits. After a restart, the agent must
+/// then wait until its old presence record expires.
 pub(super) async fn instance(state_dir: &Path) -> String {
     let path = state_dir.join(FILE);
     match tokio::fs::read(&path).await {

@@ -13,8 +13,8 @@ use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
 /// The longest time between two refreshes of a lease. A lease's duration counts from its last
-/// refresh, not from the moment when the host stops. Exports can therefore expire up to this much
-/// too early.
+/// refresh, not from the moment when the host stops. Exports can therefore expire early, by at most
+/// this time.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.

@@ -78,7 +78,8 @@ struct PublisherState {
     /// Parts of large exports that are in the store. `None` if they have to be looked up.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
-    /// The store matches the wanted exports, and neither has changed since.
+    /// Whether the store matched the wanted exports at the last comparison, and neither has changed
+    /// since.
     clean: bool,
     /// The last convergence record that this host wrote, with its lease and the time of the write.
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
@@ -89,7 +90,8 @@ struct PublisherState {
     /// When exports were last written, or were last waiting to be sealed.
     exported_at: Option<Instant>,
     /// How often the connection to the store had been lost (`OwnRecords::losses`) when the
-    /// convergence record was last checked. A higher count means that it must be checked again.
+    /// convergence record was last checked. If the count has risen since then, the record must be
+    /// checked again.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
@@ -115,7 +117,8 @@ impl Publisher {
             return;
         }
         let own = Op::Delete { key: keys::convergence(&self.host) };
-        // A host that never reached the store must not wait for it now.
+        // Skip the deletion if this agent never wrote a record. The store may be unreachable, and
+        // the request would delay the shutdown.
         if state.last_convergence.is_some()
             && let Err(error) =
                 with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
@@ -345,8 +348,9 @@ impl Publisher {
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
                     // Report immediately that the host is busy again.
                     Some(_) if before.exports == record.exports => now,
-                    // Delay the report if an export has changed. Otherwise all hosts would write at
-                    // once, although most of them finish before anybody reads the records.
+                    // Delay the report if an export has changed. Otherwise, all hosts would write a
+                    // "busy" record at the same time, although most converge again before anybody
+                    // reads it.
                     Some(since) => since + CONVERGENCE_DELAY,
                     // `quorate deploy` waits for this record, so write it now. But if this host has
                     // just changed its exports, give the other hosts time to receive them first.

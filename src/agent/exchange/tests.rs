@@ -1,5 +1,5 @@
-//! Tests of exchanges that share a store in this process. The clock is virtual, and advances only
-//! while all tasks wait.
+//! Tests of the export exchange between simulated hosts that share an in-memory store. The clock is
+//! virtual, and advances only while all tasks wait.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -40,7 +40,7 @@ struct RecentChanges {
     back: u32,
     /// Whether the last run was a repair.
     fights: bool,
-    /// Generation of the vertex: a changed resource starts a new count.
+    /// Generation of the vertex. The counts restart when the resource's definition changes.
     generation: u64,
 }
 

@@ -23,8 +23,8 @@ pub(crate) struct ResultChange {
 
 impl LoggedResults {
     /// Records the result of a run. `refreshed` is true if another resource triggered the run.
-    /// Every refresh would make its change again, so the change is logged even if its text is the
-    /// same as before.
+    /// A change that a refresh would make is logged every time, even if its text is the same as
+    /// before.
     pub(crate) fn record(
         &mut self,
         vertex: &VertexId,

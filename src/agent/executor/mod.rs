@@ -472,9 +472,9 @@ impl Executor {
         None
     }
 
-    /// Starts a run with the values that its resource receives from other resources. Returns an
-    /// event for the engine if these values are invalid. The values can also change the resource's
-    /// watch, and an event is returned if that watch fails or recovers.
+    /// Starts a run with the values that its resource receives from other resources. These values
+    /// can change the resource's watch. Returns an event for the engine if the values are invalid,
+    /// or if the changed watch fails or recovers.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
@@ -495,7 +495,7 @@ impl Executor {
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
             // Notify the engine only if the old or the new watch has an error. The run itself sees
-            // any change that happened between the two watches.
+            // any change that happened while the watch was being replaced.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }

@@ -83,8 +83,8 @@ impl FileRefused {
     }
 }
 
-/// Reads a host's graph from a deployed directory: the host's own graph file, or else the site's
-/// graph file. If neither exists, or there is no directory, the host manages nothing.
+/// Reads a host's graph from a deployed directory: `HOST.yaml`, or else `site.yaml`. If neither
+/// exists, or there is no directory, the host manages nothing.
 pub(crate) fn of_directory(
     directory: Option<&Directory>,
     host: &HostName,

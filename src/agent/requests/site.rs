@@ -33,8 +33,8 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// The maximum total size of the large exports whose fields a listing includes. A client reads at
-/// most 64 MiB of an answer.
+/// How many bytes of large exports a listing may include in total. A client reads at most 64 MiB of
+/// an answer.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -470,8 +470,8 @@ impl SiteRequests {
             let presence = keys::presence(&host);
             let there = exact(self.store.range(&presence).await?, &presence);
             let guard = match there {
-                // If the host is online at this point, it must be decommissioned. Its exports are
-                // then ignored anyway, so they may be removed.
+                // Only a decommissioned host can be online at this point. Its exports are ignored
+                // anyway, so they may be removed.
                 Some((_, revision)) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -509,7 +509,7 @@ impl SiteRequests {
     }
 }
 
-/// Describes the result of an expulsion, and the operator's remaining steps.
+/// Describes the result of `expel`, and the operator's remaining steps.
 fn expelled(host: &str, revoked: Revoked) -> String {
     let out =
         format!("{host} is decommissioned: it cannot be a voter, and no host collects its exports");

@@ -23,17 +23,16 @@ use crate::kind::process::{Ended, Line, Running, Tail};
 /// The shortest time between two events of one command.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The first pause before a command is restarted. The pause doubles each time the command ends too
-/// soon. A failure is too soon within [`PAUSE_MAX`] of the start, and a successful exit within
-/// [`PAUSE_MIN`].
+/// The first pause before a command is restarted. The pause doubles each time the command fails
+/// within [`PAUSE_MAX`] of its start, or succeeds within [`PAUSE_MIN`].
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// If a failed command is restarted and prints nothing, its error is cleared after it has run for
-/// this time. If the pause before the restart was longer than this time, that pause applies
-/// instead. A command that fails repeatedly therefore keeps its error.
+/// How long a restarted command that prints nothing must run before its error is cleared. If the
+/// pause before the restart was longer, the command must run for as long as that pause. A command
+/// that fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long output is read after the command has ended. The time is limited, because a background
@@ -132,7 +131,7 @@ struct Watcher {
     id: u64,
     line: Line,
     queue: Arc<PendingEvents>,
-    /// Whether an event has reported yet that the command started or failed to start.
+    /// Whether the command's start, or its failure to start, has been reported.
     has_reported: bool,
     /// The last reported error; `None` once the command has recovered.
     error: Option<String>,

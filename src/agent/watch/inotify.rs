@@ -154,8 +154,8 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// For each announced rename whose first inotify event has arrived, the watch ID. The key is
-    /// the cookie of that event.
+    /// Announced renames whose first inotify event has arrived. Maps the cookie of that event to
+    /// the watch ID.
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,

@@ -46,7 +46,7 @@ pub(super) struct InotifyQueue {
 
 enum Queue {
     Open(AsyncFd<Inotify>),
-    /// The runtime does not watch the instance until this time.
+    /// Until this time, Tokio does not poll the inotify instance.
     Paused(Inotify, Instant),
 }
 

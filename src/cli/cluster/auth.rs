@@ -1,5 +1,5 @@
-//! `quorate cluster auth` manages the authentication of etcd, which lets each host write only its
-//! own keys.
+//! `quorate cluster auth` manages etcd authentication. When it is enabled, each host can write only
+//! its own keys.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate of a machine that deploys without running an agent
+    /// Revoke the certificate of a machine that runs `quorate deploy` but no agent
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]

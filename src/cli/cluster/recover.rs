@@ -42,7 +42,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Use the data of this host even if another host has newer data; HOST must be this host's name
+    /// Use this host's data even if another host has newer data; to confirm, give this host's name
+    /// as HOST
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
     /// New peer URLs of this host; not needed if the agent is running
@@ -64,7 +65,8 @@ struct Wanted {
     /// Restore the cluster from the data of this host
     #[arg(long)]
     lost_quorum: bool,
-    /// Like --lost-quorum, but use it when the addresses of all hosts have changed
+    /// Restore the cluster from the data of this host, after the addresses of all hosts have
+    /// changed
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

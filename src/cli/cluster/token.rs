@@ -42,7 +42,7 @@ pub(super) struct Args {
     /// Allow the new hosts to share this name or address with other hosts, for example behind NAT
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
-    /// Create a token so that a machine that has no agent can run `quorate deploy`
+    /// Create a token that lets a machine without an agent run `quorate deploy`
     #[arg(long, conflicts_with = "shared")]
     deployer: bool,
     /// Print one JSON document

@@ -20,8 +20,7 @@ const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
 /// The file that lists the client URLs of the cluster, one per line.
 const URLS: &str = "urls";
-/// The length of the name of a cluster's directory. The name is the start of the hash of the
-/// cluster's CA certificate.
+/// How many leading digits of the CA certificate's hash form the name of a cluster's directory.
 const DIGITS: usize = 16;
 
 fn root() -> PathBuf {

@@ -24,7 +24,8 @@ use crate::store::Store;
 /// The check uses this placeholder path as the location of a deploy's input files. A real host
 /// keeps the files in its state directory.
 const PLACE: &str = "/deployed";
-/// How many changed files of a directory a plan names. Removed files come first.
+/// The maximum number of changed files that a plan lists for one directory. Removed files come
+/// first.
 const NAMED_FILES: usize = 5;
 
 /// One parsed graph file of the directory. Several hosts can share it.
@@ -240,8 +241,8 @@ fn unused_entries(part: &Part, known: &Known) -> Option<String> {
     ))
 }
 
-/// Warns about the first resource with sealed fields. Their values stand in the graph file, which
-/// the deploy gives to every host.
+/// Warns about the first resource with sealed fields. The graph file contains their values in plain
+/// text, and every host can read the files of a deploy.
 fn exposed_secret(part: &Part) -> Option<String> {
     let mut resources = part.program.as_ref()?.resources.iter();
     let first =

@@ -95,8 +95,8 @@ struct Submit {
     on: Vec<String>,
     /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
-    /// Each value says how many online hosts run the deploy after that step, as a number or a
-    /// percentage. The hosts of earlier steps count towards this value. The command selects hosts
+    /// Each value is a number or a percentage of the online hosts. It is the total that runs the
+    /// deploy after that step, so it includes the hosts of earlier steps. The command selects hosts
     /// in the order of their names. Ctrl-C pauses the deploy. To continue, run the same command
     /// again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]

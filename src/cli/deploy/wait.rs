@@ -80,8 +80,8 @@ pub(super) async fn wait(
     }
 }
 
-/// Updates `hosts` from one event of a watch. If the event replaces all keys, `clear` first resets
-/// the old value in each host.
+/// Updates `hosts` from one event of a watch. If the event replaces all keys, `clear` is first
+/// called on each host to drop its old value.
 fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {
         FollowEvent::Reset(all) => {

@@ -23,8 +23,8 @@ const LEASE: Duration = Duration::from_secs(30);
 const RELEASE: Duration = Duration::from_secs(2);
 /// How often the lease is renewed.
 const RENEWAL: Duration = Duration::from_secs(10);
-/// The data of a deploy is split into pieces, one per key. This many pieces are written in one
-/// transaction, which etcd limits to 1.5 MiB.
+/// How many pieces of a deploy's data are written in one transaction. Each piece is one key, and
+/// etcd limits a transaction to 1.5 MiB.
 const PIECES: usize = 2;
 /// The maximum number of conditions or deletions in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;

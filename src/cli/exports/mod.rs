@@ -172,7 +172,7 @@ fn get(
         in_full: true,
     };
     let mut found = request_listing(which, &request)?;
-    // An older agent ignores the name in the request.
+    // Filter by name here too, because an older agent ignores the name in the request.
     found.rows.retain(|row| row.name == name);
     if found.rows.is_empty() {
         let of = from.map(|from| format!(" by {from}")).unwrap_or_default();

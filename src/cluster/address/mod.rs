@@ -51,7 +51,7 @@ pub struct Addresses {
     pub peer: Vec<String>,
     /// The seed URLs to join through. This host's own URLs are left out.
     pub seeds: Vec<Url>,
-    /// Whether all URLs use `https`. Otherwise none does.
+    /// Whether the URLs use `https`. They all use the same scheme.
     pub tls: bool,
 }
 

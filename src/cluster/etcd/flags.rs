@@ -40,8 +40,8 @@ impl Version {
     }
 
     /// Whether an etcd of this version can join a cluster whose oldest member runs version
-    /// `oldest`. Also tells whether this version can open a data directory that was written by
-    /// `oldest`.
+    /// `oldest`. The same rule decides whether this version can open a data directory that version
+    /// `oldest` wrote.
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }
@@ -50,7 +50,7 @@ impl Version {
     /// if a direct upgrade works.
     ///
     /// etcd can neither skip a minor version nor downgrade to an earlier one. An upgrade to 3.6
-    /// needs 3.5.26 or later: otherwise 3.6 treats voters that were once learners as learners again
+    /// needs 3.5.26 or later: otherwise 3.6 treats promoted voters as learners again
     /// (<https://github.com/etcd-io/etcd/issues/19557>). An upgrade to 3.7 needs 3.6.11 or later on
     /// all members.
     pub fn step_before(self, last: Version) -> Option<String> {

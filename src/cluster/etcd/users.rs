@@ -1,9 +1,9 @@
 //! Users and roles of etcd: the keys that each host may write once authentication is enabled.
 //!
 //! Every host has an etcd user, whose name is the name in the host's certificate. Every host may
-//! read all keys, and may write the values of `kv` resources. A host may also write its own
-//! records, and its exports for the resource kinds and channels that were granted to it. Voters act
-//! as `root`, since they have etcd's data and the CA's key anyway.
+//! read all keys, and may write the values of `kv` resources. A host may also write its own records
+//! and exports. Its exports are limited to the resource kinds and channels that were granted to the
+//! host. Voters act as `root`, since they have etcd's data and the CA's key anyway.
 //!
 //! Each key prefix ends in a slash, so that a permission for `h1` does not cover `h10`.
 
@@ -79,7 +79,7 @@ impl Right {
     }
 }
 
-/// Returns the name of the etcd role that holds the rights of `host` alone.
+/// Returns the name of the etcd role for the rights that are specific to `host`.
 pub fn role_of(host: &str) -> String {
     format!("{SHARED}-host-{host}")
 }

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::records::keys::SiteRecord;
 use crate::cluster::topology::records::{ByHost, Versioned};
 
-/// The label that controls which hosts may vote. A host with `no` gets no vote. If any host has
-/// `yes`, only hosts with `yes` get a vote from then on.
+/// The label that controls which hosts may vote. A host with the value `no` gets no vote. If any
+/// host has the value `yes`, only such hosts can become voters, but existing voters keep their
+/// votes.
 pub const LABEL: &str = "quorate/vote";
 
 /// Why a host may not vote.

@@ -1,6 +1,6 @@
-//! The controller's explanation of the cluster's state and of why it makes no further change. The
-//! controller writes the explanation to the store. Other hosts cannot compute it, since only the
-//! controller knows how long a voter has been unreachable.
+//! Explains the cluster's state, and why the controller makes no further change. The controller
+//! writes the explanation to the store. Other hosts cannot compute it, since only the controller
+//! knows how long a voter has been unreachable.
 
 use serde::{Deserialize, Serialize};
 

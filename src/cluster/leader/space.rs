@@ -87,7 +87,7 @@ impl SpaceUsage {
 pub enum Step {
     /// Remove values that were overwritten before this revision.
     Compact(i64),
-    /// Return the free space of this member to the disk.
+    /// Defragment this member's database, to free disk space.
     Defragment(u64),
     /// Clear the NOSPACE alarm of this member.
     Disarm(u64),

@@ -94,7 +94,7 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Writes a request that the member of `host` leaves. The request can come from the host itself or
+/// Writes a request to remove the member of `host`. The request can come from the host itself or
 /// from an operator. The transaction also deletes the host's offer to run etcd, so that the
 /// controller does not add the host again.
 ///

@@ -5,7 +5,8 @@
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
 
-/// After this many identical failures in a row, the agent stops restarting etcd quickly.
+/// The limit of identical failures in a row. Once it is reached, the agent makes no more quick
+/// restarts of etcd.
 pub const TRIES: u32 = 5;
 
 /// Why etcd has exited.

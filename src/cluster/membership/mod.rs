@@ -99,7 +99,8 @@ pub enum Wording {
     Text(&'static str),
     /// The message that came with the event.
     Heard,
-    /// Why this host has no usable etcd program, unless it is not meant to run etcd.
+    /// Why this host has no usable etcd program. There is no text if the host is not meant to run
+    /// etcd.
     NoEtcd,
     /// The message that came with the event, plus a note that an operator has to solve the problem.
     Mend {
@@ -164,9 +165,11 @@ pub enum Command {
     },
     /// Correct this host's URLs in the member list, through this host's own etcd.
     Correct,
-    /// Archive etcd's data under this reason, but keep `identity.json` as it is.
+    /// Archive etcd's data, but keep `identity.json` as it is. The value is the reason, for the
+    /// archive's name.
     Clear(&'static str),
-    /// Archive etcd's data under this reason, and delete the membership from `identity.json`.
+    /// Archive etcd's data, and delete the membership from `identity.json`. The value is the
+    /// reason, for the archive's name.
     Archive(&'static str),
     /// Request the removal of this host's old member, giving this reason. Retry until the store
     /// accepts the request.

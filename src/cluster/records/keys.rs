@@ -98,7 +98,7 @@ pub enum PerHost {
     Volunteer,
     /// The nomination of a host, which tells its agent to start etcd as a new member.
     Nominate,
-    /// A request that a host's member leaves.
+    /// A request to remove a host's member.
     Leave,
     /// A planned absence of a host.
     Away,

@@ -14,7 +14,7 @@ use crate::ident::counted;
 
 /// The cluster state against which requests are checked.
 pub struct RequestContext {
-    /// The last situation that the controller saw.
+    /// The cluster state on which the controller based its last decision.
     pub seen: DecisionInput,
     /// The records of the cluster.
     pub records: Records,
@@ -39,7 +39,7 @@ enum HostPosition<'a> {
 }
 
 impl RequestContext {
-    /// The claim of a host's agent to its name, while the agent runs.
+    /// Returns the claim to this host name, or `None` if no running agent holds it.
     pub fn claim(&self, host: &str) -> Option<NameClaim> {
         let found = self.records.hosts.get(host)?;
         Some(NameClaim { lease: found.lease?, revision: found.revision })
@@ -79,7 +79,7 @@ impl RequestContext {
         ))
     }
 
-    /// Checks that this voter can be removed, now or after another one has replaced it.
+    /// Checks that this voter can be removed, now or after another host has replaced it.
     fn can_go(&self, voter: &Voter) -> Result<(), String> {
         if plan::lets_go(&self.seen, voter.id) {
             return Ok(());

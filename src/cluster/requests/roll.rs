@@ -1,5 +1,6 @@
 //! Decides which agent restarts next, so that writes never stop. Agents restart one at a time, and
-//! only while the cluster can lose a voter. Unhealthy hosts come first, and the leader last.
+//! only while the cluster can tolerate the loss of a voter. Unhealthy hosts come first, and the
+//! leader last.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Selects the next step. `calm` is set after the cluster has been healthy for long enough.
+/// Selects the next step. `calm` is true if the cluster has been healthy for long enough.
 pub fn next(
     report: &Report,
     before: &BTreeMap<String, u64>,

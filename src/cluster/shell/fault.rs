@@ -4,8 +4,8 @@
 use crate::cluster::records::keys::ChangeKind;
 
 /// Kills this agent if `QUORATE_FAULT` is set to `step`. With the value `STEP@FILE`, the agent dies
-/// only if it can delete `FILE`. A test uses this to kill just one of several agents. With the
-/// value `STEP!`, only the calling task panics.
+/// only if it can delete `FILE`. Only one agent can delete the file, so a test can kill just one of
+/// several agents. With the value `STEP!`, only the calling task panics.
 pub(crate) fn point(step: &str) {
     if !cfg!(debug_assertions) {
         return;

@@ -1,4 +1,4 @@
-//! While a new cluster forms, keeps the rest of the agent from using the store. Its requests would
+//! Keeps the rest of the agent from using the store while a new cluster forms. Store requests would
 //! slow down the members that are joining. The delay is a few seconds at most.
 
 use std::sync::Arc;

@@ -30,9 +30,9 @@ const AWAY: Duration = Duration::from_secs(600);
 /// How often the only voter polls the member list while it waits for a replacement.
 const LOOK: Duration = Duration::from_millis(300);
 
-/// Shuts down this host's part in the cluster. `wish` says how, for example whether the host stays
-/// a member or leaves. If `wish` changes to a more urgent mode during the shutdown, the new mode
-/// takes effect immediately.
+/// Runs the shutdown steps for this host. `wish` is the shutdown mode, which says for example
+/// whether the host stays a member or leaves. If `wish` changes to a more urgent mode during the
+/// shutdown, the new mode takes effect immediately.
 pub(super) async fn run(
     agent: &Arc<Context>,
     mut wish: watch::Receiver<Option<StopMode>>,
@@ -147,7 +147,7 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
         return Event::Heir;
     }
     let seen = agent.status.borrow().cluster.as_ref().is_some_and(|c| c.quorum);
-    // If the last status shows no quorum, ask the voters: they may have joined after that status
+    // If the last status shows no quorum, probe the voters: some may have joined after that status
     // was read.
     let quorum = seen || answering(agent, serving, &voters).await >= quorum(voters.len());
     Event::Seen { alone, quorum }
@@ -258,8 +258,8 @@ async fn note_absence(agent: &Context) -> bool {
         seconds: AWAY.as_secs(),
         why: "the agent was stopped".into(),
     };
-    // Keep an existing absence record if it allows a longer absence. Such a record comes from
-    // `quorate cluster away`, because an agent removes its own record when it starts.
+    // Keep an existing absence record if it allows a longer absence. Such a record must come from
+    // `quorate cluster away`: the record of an earlier stop is removed when the agent starts.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

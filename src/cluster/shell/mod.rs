@@ -52,7 +52,7 @@ pub struct Config {
     pub host: HostName,
     /// Whether the user chose the host name. If false, the name is the system's host name.
     pub named: bool,
-    /// The state directory itself.
+    /// The path of the state directory.
     pub state_dir: PathBuf,
     /// The cluster flags.
     pub flags: ClusterSettings,
@@ -102,7 +102,7 @@ pub struct ClusterSettings {
     pub insecure_network: bool,
     /// `--dead-after`: how long a voter must be unreachable before the controller replaces it. The
     /// voter's agent must also have lost the claim to its host name. The default is [`DEAD_AFTER`].
-    /// The value of the current controller applies.
+    /// Only the value on the controller's host takes effect.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -277,8 +277,8 @@ struct Signals {
     unlisted: Notify,
     /// The cluster may have changed since the last status.
     news: Arc<Notify>,
-    /// The data about this host has changed. The key that claims the host name contains this data,
-    /// so the key must be written again.
+    /// This host's record has changed, so the key `host/NAME` must be written again. That key holds
+    /// the record and claims the host name.
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,

@@ -35,7 +35,8 @@ pub struct Request {
     pub names: Vec<String>,
     /// The host's public key, as hex digits.
     pub key: String,
-    /// The host is or becomes a member. Earlier versions did not send this.
+    /// The host is a member or about to become one. Earlier quorate versions did not send this
+    /// field.
     #[serde(default)]
     pub member: bool,
 }

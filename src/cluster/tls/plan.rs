@@ -37,7 +37,7 @@ pub struct TlsFlags {
 }
 
 impl TlsFlags {
-    /// The first flag that needs TLS.
+    /// Returns the first flag that is set and requires TLS.
     pub fn asks_for_tls(&self) -> Option<&'static str> {
         let files = [
             ("--cert-file", &self.cert_file),

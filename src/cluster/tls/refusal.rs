@@ -83,7 +83,7 @@ pub enum TlsError {
          output of `quorate cluster token`"
     )]
     BadToken,
-    /// The cluster issues no certificate to this host.
+    /// The cluster rejected this host's certificate request.
     #[error("{url} rejects the certificate request of this host: {why}")]
     JoinRefused {
         /// The URL of the join port.

@@ -21,7 +21,7 @@ pub fn key() -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// All hosts trust both authorities.
+    /// All hosts trust both CAs.
     Trust,
     /// The new CA issues all certificates.
     Issue,
@@ -34,14 +34,14 @@ pub enum Stage {
 pub struct AuthorityRecord {
     /// The format version of the record.
     pub v: u32,
-    /// The stage of the change.
+    /// The stage of the replacement.
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
     /// A certificate from the old CA for the new CA's key. Hosts require it as proof. Otherwise
     /// anybody with write access to the store could make the hosts trust another CA.
     pub confirmed: String,
-    /// The host on which a person started the change.
+    /// The host on which an operator started the replacement.
     pub by: String,
     /// Seconds since 1970, for display only.
     pub at: u64,
@@ -73,7 +73,7 @@ pub fn waiting(stage: Stage, new: &str, hosts: &BTreeMap<String, Option<Trust>>)
 pub struct View {
     /// The stage; `None` if the CA was never replaced.
     pub stage: Option<Stage>,
-    /// The hosts that the change waits for.
+    /// The hosts that have not completed the stage yet.
     pub waiting: Vec<String>,
 }
 
@@ -83,7 +83,7 @@ pub struct View {
 pub enum Step {
     /// Only show the progress.
     Show,
-    /// Start a change, or continue the current one.
+    /// Start a replacement, or resume an unfinished one.
     Begin,
     /// Continue with this stage.
     Go(Stage),

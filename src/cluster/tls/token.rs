@@ -114,7 +114,7 @@ pub struct TokenRecord {
     pub by: String,
     /// The hosts that have used the token.
     pub uses: Vec<Use>,
-    /// Names and addresses that the new hosts may share with others.
+    /// Names and addresses that hosts with this token may share with other hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
     /// Whether the token is for deployers, and not for hosts.
@@ -129,7 +129,7 @@ pub struct Use {
     pub host: String,
     /// The SHA-256 of the public key that the certificate is for.
     pub key: String,
-    /// Seconds since 1970.
+    /// When the token was used, in seconds since 1970.
     pub at: u64,
 }
 
@@ -183,7 +183,7 @@ pub enum JoinRefusal {
         /// Whether the token is for deployers.
         deployer: bool,
     },
-    /// The request has neither a token nor the certificate of its host.
+    /// The request has neither a token nor a valid certificate for the requesting host.
     #[error("the request contains neither a token nor a valid certificate for the requesting host")]
     Stranger,
     /// The host is not a member, but requested a member certificate or the CA's key.

@@ -158,8 +158,8 @@ impl Topology {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }
 
-    /// Returns the store keys that can be deleted: the keys of former members, and expired requests
-    /// to leave. The callback `void` tells whether a request has expired.
+    /// Returns the store keys that can be deleted: records of former members, and expired leave
+    /// requests. The callback `void` tells whether a request has expired.
     pub fn stale(&self, mut void: impl FnMut(&Versioned<LeaveRecord>) -> bool) -> Vec<String> {
         let listed = |id: u64| self.members.iter().any(|m| m.id == id);
         let hosts: Vec<String> = self.members.iter().map(|m| self.host_of(m.id)).collect();
@@ -176,7 +176,7 @@ impl Topology {
             .collect()
     }
 
-    /// Whether this member has to leave the cluster.
+    /// Whether the store has a leave request for this member.
     pub fn leaves(&self, member: u64) -> bool {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }

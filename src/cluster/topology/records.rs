@@ -34,11 +34,11 @@ pub type ByHost<T> = BTreeMap<String, Versioned<T>>;
 pub struct Records {
     /// The revision of the store at which the records were read.
     pub revision: i64,
-    /// The cluster's own record.
+    /// The record under the key `cluster`, which identifies the cluster.
     pub cluster: Option<ClusterRecord>,
     /// The desired number of voters.
     pub size: Option<Versioned<SizeRecord>>,
-    /// The host that changes the membership.
+    /// The record that names the controller, which changes the membership.
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,

@@ -137,7 +137,7 @@ fn graph_file(dice: &mut Dice, name: &str) -> String {
     text
 }
 
-/// The program of a host, as its agent reads it.
+/// Reads the host's parsed graph file from the directory, as its agent would.
 fn program(directory: &Directory, host: &HostName) -> Arc<Program> {
     let path_of = |relative: &str| {
         let input = directory.input(relative).ok_or("missing")?;

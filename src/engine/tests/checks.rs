@@ -75,8 +75,8 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock of this vertex that cannot admit another run. A vertex that waits for the
-    /// lock counts as holding it if `before` returns true for that vertex.
+    /// Returns a lock of this vertex that cannot admit another run. Each other vertex that waits
+    /// for the lock counts as a holder if `before` says that it is ahead in the queue.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -257,7 +257,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll counts as an event as well, and its run may still wait for a token.
+            // Skip routine checks: a poll also counts as an event, but its run may still be waiting
+            // for a rate limit token.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

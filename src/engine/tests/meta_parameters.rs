@@ -1,4 +1,4 @@
-//! Tests of the meta parameters, and of sent values.
+//! Tests of the meta parameters, and of values that one resource sends to another.
 
 use std::time::Duration;
 
@@ -288,7 +288,7 @@ fn repeated_equal_failures_do_not_delay_convergence() {
     assert!(!world.engine.is_quiescent(), "after a recovery, events count as work");
 }
 
-/// Regression test: two polled vertices that failed alternately kept the engine from converging.
+/// Regression test: the engine did not converge when two polled vertices failed in turn.
 #[test]
 fn polls_do_not_reset_retry_count() {
     let mut world = TestEngine::new();

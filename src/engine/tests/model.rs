@@ -88,7 +88,8 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// The clock readings of the latest reason to run, and of the start of the last finished run.
+    /// `reason` is the clock reading when the latest reason to run arrived. `checked` is the
+    /// reading when the last finished run started.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -222,7 +223,7 @@ impl ModelVertex {
         self.routine_check
     }
 
-    /// Whether a limited retry is scheduled.
+    /// Whether a retry is scheduled and the number of retries is limited.
     pub(super) fn has_limited_retry(&self) -> bool {
         self.retry_at.is_some() && self.meta().retry != Retry::Forever
     }

@@ -14,7 +14,7 @@ use crate::graph::Graph;
 use crate::kind::Outcome;
 use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
 
-/// All vertices. An edge always leads to a later name.
+/// The names of all vertices. An edge always leads to a name later in this list.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 /// The index of the vertex that has `noop`. `TICKS` is the index of the vertex whose events count
 /// as changes.
@@ -392,8 +392,8 @@ fn play(ops: &[Op]) -> Result<(), String> {
     trial.finish_schedule().map_err(|error| format!("at the end: {error}"))
 }
 
-/// The schedule of a seed. One schedule in four stops halfway, and half of the stops also cancel
-/// the runs.
+/// Generates the schedule for a seed. One schedule in four stops the engine halfway, and half of
+/// these stops also cancel the runs.
 fn schedule(seed: u64) -> Vec<Op> {
     let mut dice = Dice(seed);
     let mut ops = vec![Op::Graph(dice.roll())];

@@ -132,7 +132,7 @@ pub(super) struct TestEngine {
     pub(super) watched: BTreeMap<String, VertexId>,
     /// The unfinished runs, by the name of the resource.
     pub(super) runs: BTreeMap<String, (VertexId, RunId)>,
-    /// The commands that no assertion has taken yet, in short form.
+    /// The recorded commands that the test has not read yet, in the format of `short`.
     recorded: Vec<String>,
 }
 
@@ -149,7 +149,7 @@ impl TestEngine {
         }
     }
 
-    /// Creates an environment in which this graph has run, and forgets the commands.
+    /// Creates an environment in which this graph has run, and clears the recorded commands.
     pub(super) fn settled(text: &str) -> Self {
         let mut world = TestEngine::new();
         world.graph(text);

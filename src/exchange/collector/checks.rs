@@ -18,8 +18,8 @@ use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
 /// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
-/// be a symbolic link. A path that names `within` itself must end with a slash: an export must not
-/// replace this directory by a file.
+/// be a symbolic link. A path equal to `within` must end with a slash, so that an export cannot
+/// replace this directory with a file.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {
@@ -28,7 +28,8 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
     }
 }
 
-/// Fails if an export sets the mode, owner or group of the rule's directory `within` itself.
+/// Fails if `path` is the rule's own directory (`within`) and the export sets its mode, owner or
+/// group.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {

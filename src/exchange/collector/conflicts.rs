@@ -160,8 +160,9 @@ fn differing(group: &[Candidate]) -> String {
     all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
 }
 
-/// Divides the resources of one path into groups that conflict. Resources that manage different
-/// parts of the file, such as lines, do not conflict unless another resource manages all of it.
+/// Divides the resources that manage one path into groups whose members conflict with each other.
+/// Resources that manage different parts of the file, such as lines, do not conflict unless another
+/// resource manages the whole file.
 fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     let part = |one: &Collected| kind::find(one.id.kind())?.subject(&one.id, &one.fields);
     let Some(parts) = all.iter().map(part).collect::<Option<Vec<String>>>() else {

@@ -1,6 +1,6 @@
 //! The input and the output of a collect rule: an export, and the candidate resource that the rule
-//! makes from it. Conditions, names and paths appear in messages, so they cannot use sealed
-//! (encrypted) fields.
+//! makes from it. A rule cannot use sealed (encrypted) fields in conditions, names or paths,
+//! because these appear in messages.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ impl OfferedExport<'_> {
         }
     }
 
-    /// The fields of the export, or the reason why there are none.
+    /// The fields of the export, or the reason why this host cannot read them.
     pub(super) fn fields(&self) -> Result<&Fields, (ReasonCode, String)> {
         if let Some(opened) = &self.opened {
             return Ok(opened);

@@ -30,9 +30,9 @@ struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
     drop: SuddenDrop,
-    /// The exports that a rule with `wait` applied last. `None` until all exports are known, and
-    /// again after the graph file or the site settings have changed. `None` means that the rule
-    /// applies changes without waiting.
+    /// The exports that a rule with `wait` applied last. While this is `None`, the rule applies
+    /// changes without waiting. It is `None` until all exports are known, and again after the graph
+    /// file or the site settings have changed.
     settled: Option<Settled>,
 }
 
@@ -270,8 +270,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 }
 
 /// Whether every host that exports this resource is decommissioned or denied by the export policy.
-/// The policy matches the name of an export. So the policy is skipped if the rule gives the
-/// resource another name.
+/// The policy is not checked if the rule gives the resource another name, because the check needs
+/// the export's original name.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();

@@ -99,8 +99,8 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// The default is meant for exports that were read from a file. An export that is missing from
-    /// the file may still exist in the store.
+    /// The default is meant for exports that were read from a file. `now` is false, because an
+    /// export that is missing from the file may still exist in the store.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
@@ -171,7 +171,8 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Records that `program` has the same content as the program of the last step.
+    /// Tells the collector that `program` has the same content as the graph file of the last step,
+    /// so that it does not count as changed.
     pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
         self.program = Arc::downgrade(program);
     }
@@ -389,7 +390,7 @@ impl Context<'_> {
         self.site.hosts.get(host).map_or(&NO_LABELS, |info| &info.labels)
     }
 
-    /// Whether etcd authentication confirms that the host wrote this export itself.
+    /// Whether etcd authentication confirms that the exporting host wrote this export itself.
     fn is_proved(&self, export: &Export) -> bool {
         let info = self.site.hosts.get(&export.address.from);
         info.is_some_and(|info| info.authenticated)

@@ -45,7 +45,8 @@ impl Subject {
         }
     }
 
-    /// Whether `others` has this object, a part of it, or the whole file that it is a part of.
+    /// Whether `others` contains this object, a part of this object, or the file that this object
+    /// belongs to.
     pub(super) fn overlaps(&self, others: &BTreeSet<Subject>) -> bool {
         others.contains(self)
             || match self {

@@ -94,8 +94,9 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
     edges
 }
 
-/// The number of edges that the rule would add. This is the number of the rule's resources times
-/// the number of resources that the rule refers to. Exporting hosts can increase both numbers.
+/// The number of edges that the rule would add. This is the number of resources that the rule
+/// makes, multiplied by the number of resources that it refers to. Exporting hosts can increase
+/// both numbers.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
     made_by(&rule.id, resources).len().saturating_mul(others)

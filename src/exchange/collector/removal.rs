@@ -162,9 +162,9 @@ fn removal(
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
-            // The rule may have renamed this export, so the resource could come from it even if the
-            // names differ. Do not remove a resource just because an `allow` entry or a decryption
-            // key is missing.
+            // The resource could come from this export even if their names differ, because the rule
+            // may have renamed it. Do not remove a resource just because an `allow` entry or a
+            // decryption key is missing.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
             // The export is not meant for this host any more.
             ReasonCode::Xc14 => {}
@@ -180,9 +180,9 @@ fn removal(
 /// list contains the inverses of the resources in `collected`, and the removals in `before` that
 /// are still pending.
 ///
-/// The list omits exports of this host, because they would look withdrawn until the restarted agent
-/// has published them again. The list is stored on disk, so it also omits each inverse with a field
-/// that could be secret.
+/// The list omits resources that this host exports itself, because their exports would look
+/// withdrawn until the restarted agent has published them again. The list is stored on disk, so it
+/// also omits each inverse with a field that could be secret.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

@@ -117,8 +117,8 @@ impl CompiledRule {
 /// The names that the resource kinds use for their path field.
 const PLACES: [&str; 2] = ["path", "file"];
 
-/// The directory that paths must stay in. If the rule has neither `within` nor `into`, the
-/// directory comes from the fixed start of the rule's path template.
+/// The directory that paths must stay in. If the rule has neither `within` nor `into`, this is the
+/// directory in the rule's path template before the first expression.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));
@@ -128,7 +128,7 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// The exported fields that could override the path that the rule sets, such as `dirname`. The
+/// The exported fields, such as `dirname`, that could override the path that the rule sets. The
 /// caller removes them.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
@@ -265,7 +265,8 @@ pub(super) fn take(
     };
     consent_to_kind(&rule.declared, one).map_err(|why| refuse(address.id(), why))?;
     one.fields().map_err(|why| refuse(address.id(), why))?;
-    // A rule without `name` and `set` needs no copy of the export's data.
+    // A rule with neither `name` nor `set` renders no templates here, so do not copy the export's
+    // data.
     let seen = match rule.name.is_none() && rule.set.is_empty() {
         true => TemplateValues { open: Vars::of_host(me), opened: None },
         false => one.seen(me),

@@ -40,7 +40,7 @@ pub enum Rival {
 /// The owner of this host's presence record, which is the key that marks the host as online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
-    /// The record belongs to this agent. The agent may have written it before a restart, and then
+    /// The record belongs to this agent. If the agent wrote the record before a restart, it
     /// continues the same session.
     Ours {
         /// The lease to keep alive.

@@ -31,7 +31,7 @@ pub struct WantedExport {
     pub to: HostSelector,
     /// The lifetime of the export.
     pub life: Life,
-    /// Whether some of its fields are sealed for certain hosts.
+    /// Whether some of the export's fields are sealed (encrypted) for certain hosts.
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,

@@ -47,7 +47,7 @@ struct One {
     labels: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     to: Option<Vec<String>>,
-    /// Selects the collecting hosts by their labels, instead of `to`.
+    /// An alternative to `to` that selects the collecting hosts by their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     to_labels: Option<Json>,
     /// The export's fields. If they cannot be read, `unreadable` gives the reason.
@@ -177,7 +177,7 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // Write an empty list, since a missing `to` would mean that every host may collect.
+            // Write an empty list, since a missing `to` would let every host collect the export.
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;

@@ -34,10 +34,11 @@ pub struct Row {
     pub name: String,
     /// The hosts that may collect the export.
     pub to: Vec<String>,
-    /// The label tests in the format of the store, if `to` selects hosts by their labels.
+    /// The conditions on host labels, in the format of the store. Set only if the export selects
+    /// hosts by their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_labels: Option<Json>,
-    /// `session`, `permanent` or a duration.
+    /// The export's lifetime: `session`, `permanent` or a duration.
     pub life: String,
     /// One of `live`, `gone` (expired after its host went offline), `decommissioned`, `denied` (by
     /// the policy) and `unreadable`.
@@ -64,7 +65,8 @@ pub struct Row {
     /// The export's fields, if the request asked for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Map<String, Json>>,
-    /// Where to fetch the fields, if the request asked for them and they are outside the record.
+    /// The body from which the fields must still be fetched. Set only if the request asked for the
+    /// fields and they are too large for the record.
     #[serde(skip)]
     pub missing_body: Option<Body>,
 }

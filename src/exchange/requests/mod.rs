@@ -1,5 +1,5 @@
-//! The requests about hosts, exports and the export policy that an agent receives on its socket,
-//! and the agent's answers. To stay compatible, later versions may only add fields.
+//! The requests that an agent receives on its socket, and its answers. They concern hosts, exports
+//! and the export policy. To stay compatible, later versions may only add fields.
 
 pub mod document;
 pub mod health;
@@ -133,8 +133,8 @@ pub enum AuthVerb {
     Status,
     /// Enables authentication. If it is already enabled, updates the permissions of all hosts.
     Enable {
-        /// Additional channels that hosts get write permission for. Channels that are in use or
-        /// named in the policy are always included.
+        /// Additional channels that hosts may write to. Channels that are in use or named in the
+        /// policy are always included.
         channels: BTreeSet<String>,
     },
     /// Disables authentication.

@@ -20,7 +20,7 @@ pub(super) enum ListChanges {
 }
 
 impl ListChanges {
-    /// Records that the live export at this address has changed or disappeared.
+    /// Marks this address as out of date, because its live export has changed or disappeared.
     pub(super) fn note(&mut self, address: Address) {
         let ListChanges::At(addresses) = self else { return };
         addresses.insert(address);

@@ -24,7 +24,7 @@ pub(super) struct StoredRecord {
     pub(super) body: Option<Body>,
     /// The names of the sealed fields and the hosts that can decrypt them.
     pub(super) seal: Option<Seal>,
-    /// Whether this host needs the fields and has not fetched them yet.
+    /// Whether the collecting host needs the fields and has not fetched them yet.
     pub(super) waits: bool,
 }
 
@@ -73,9 +73,9 @@ pub(super) struct Host {
     /// Whether the host's records match the checksums in its publisher record, in all topics that
     /// this agent watches.
     pub(super) whole: bool,
-    /// The conditions under which the host's live exports were last computed.
+    /// The facts about the host that were last used to compute its live exports.
     shown: Shown,
-    /// This host's current contribution to the checksum in [`Summary`].
+    /// The exporting host's current contribution to the checksum in [`Summary`].
     pub(super) counted: Option<Sum>,
 }
 
@@ -136,7 +136,7 @@ impl Host {
         }
     }
 
-    /// Keeps only the exports with these topics in the host's last complete set.
+    /// Removes all exports from the host's last complete set, except those in these topics.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));
@@ -208,7 +208,7 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// The contribution of this host to the checksum over all hosts. `None` without a publisher
+    /// The exporting host's contribution to the checksum over all hosts. `None` without a publisher
     /// record.
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
@@ -279,7 +279,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Updates the summary after a change of this host.
+    /// Updates the summary after the data about the host `name` has changed.
     pub(super) fn note(&mut self, name: &HostName, host: &mut Host) {
         let here = host.present.is_some() && !host.decommissioned;
         match (self.present.binary_search(name), here) {

@@ -5,7 +5,7 @@
 //! each topic (channel and kind). The previous exports stay in use until the new records match
 //! these checksums in all watched topics.
 //!
-//! An export with the lifetime `session` is live while the agent session that published it lasts.
+//! An export with the lifetime `session` stays live until the session of the publishing agent ends.
 //! The host's presence record names the current session.
 
 use std::collections::{BTreeMap, BTreeSet};

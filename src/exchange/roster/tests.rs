@@ -223,8 +223,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// All live exports except those of hosts without a publisher record. The set of such a host never
-/// becomes complete, so its live exports depend on the order of the changes.
+/// All live exports except those of hosts without a publisher record. The export set of such a host
+/// never becomes complete, so its live exports depend on the order of the changes.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()

@@ -63,8 +63,8 @@ impl Keys {
         keys
     }
 
-    /// Keeps only the key of this host. This is needed because a store read by prefix also returns
-    /// other hosts, such as `web10` for `web1`.
+    /// Keeps only the key of this host. This is needed because reading the store by prefix can also
+    /// return the keys of other hosts: the prefix for `web1` matches `web10` too.
     #[must_use]
     pub fn only(mut self, host: &HostName) -> Self {
         self.0.retain(|name, _| name == host);

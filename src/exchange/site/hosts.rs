@@ -45,7 +45,8 @@ pub struct HostRecord {
     /// them.
     #[serde(default, skip_serializing_if = "is_false")]
     pub decommissioned: bool,
-    /// Unknown keys from newer versions of quorate. They are kept when the record is rewritten.
+    /// Unknown JSON keys from newer versions of quorate. They are kept when the record is
+    /// rewritten.
     #[serde(flatten)]
     rest: BTreeMap<String, Json>,
 }
@@ -180,7 +181,8 @@ impl SiteRecords {
         serde_json::to_vec(&kept).ok()
     }
 
-    /// Decodes stored records. The result is empty if they cannot be read.
+    /// Decodes the copy on disk that [`Self::keep`] encoded. The result is empty if the copy cannot
+    /// be read.
     pub fn of_kept(bytes: &[u8]) -> Self {
         match serde_json::from_slice::<CachedSite>(bytes) {
             Ok(kept) if kept.v == VERSION => {

@@ -57,7 +57,7 @@ struct CompiledPolicyRule {
     hosts: Hosts,
     kinds: Globs,
     names: Globs,
-    /// Whether the rule applies to all names.
+    /// Whether the rule applies to all export names.
     all_names: bool,
     channels: Globs,
 }
@@ -84,7 +84,8 @@ impl Policy {
         rules.iter().enumerate().map(ready).collect::<Result<_, String>>().map(Judge)
     }
 
-    /// Decodes the value of [`key`]. A policy in another format is unreadable.
+    /// Decodes the policy from the value that is stored under [`key`]. A policy in another format
+    /// is unreadable.
     pub fn decode(bytes: &[u8]) -> Self {
         match read(bytes) {
             Ok(policy) => match policy.judge() {

@@ -43,8 +43,8 @@ fn code(line: &Line, ended: &Ended) -> Result<i32, String> {
     ended.code.ok_or_else(|| format!("guard: {}", ended.describe(line)))
 }
 
-/// Whether a file is newer than at the last run. `last` holds the modification times at that run.
-/// A file without an entry in `last` counts as newer.
+/// Whether any file has a later modification time than at the last run. `last` holds the times from
+/// that run. A file without an entry in `last` counts as newer.
 pub(super) fn is_newer(now: &Times, last: &Times) -> bool {
     now.iter().any(|(path, time)| last.get(path).is_none_or(|before| time > before))
 }

@@ -38,8 +38,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// The values to send in place of the command's output, as long as the guards have prevented every
-/// run of the command.
+/// The values to send in place of the command's output until the command has run, for example while
+/// the guards prevent it.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,

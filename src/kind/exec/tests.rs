@@ -296,8 +296,7 @@ async fn daemon_that_inherits_the_output_delays_nobody() {
 async fn daemon_that_prints_later_keeps_running() {
     let dir = tempfile::tempdir().unwrap();
     let (begun, said) = (dir.path().join("begun"), dir.path().join("said"));
-    // A separate program is needed, because the built-in `echo` of a shell survives a closed
-    // output.
+    // Use `/bin/echo`, because the shell's built-in `echo` survives a write to a closed pipe.
     let cmd = format!(
         "(until test -e {}; do sleep 0.02; done; /bin/echo one && /bin/echo two && touch {}) &",
         begun.display(),

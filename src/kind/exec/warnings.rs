@@ -45,7 +45,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     doubts
 }
 
-/// The first word of the command that only a shell would interpret.
+/// Finds the first word with shell syntax in the command, such as `|` or `~`.
 fn for_a_shell(command: &str) -> Option<&str> {
     const SIGNS: [&str; 12] =
         [">", ">>", "<", "<<", "|", "||", "&&", "&", "2>", "2>&1", "&>", "2>>"];

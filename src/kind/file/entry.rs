@@ -329,15 +329,15 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 }
 
 /// Whether only root or the agent's user can write to a file with this owner and mode. Only then
-/// may the agent ignore the inotify event for its own rename. Otherwise the agent would miss a
-/// write by another user just before the rename.
+/// may the agent ignore the inotify event for its own rename. If another user can write to the
+/// file, ignoring the event could hide a write made just before the rename.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
 
-/// Fails if the file system reported success but changed nothing. Otherwise the resource would
-/// repeat the step forever.
+/// Fails if the file system reported success but changed nothing. Without this check, the resource
+/// would repeat the step forever.
 fn stuck(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());
@@ -449,7 +449,8 @@ fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Opt
     if mask == USUAL_MASK {
         return Ok(None);
     }
-    // Keep the special bits of `found`: a directory may inherit set-group-id from its parent.
+    // Keep the set-id and sticky bits of `found`: a directory may inherit set-group-id from its
+    // parent.
     let found = found()? & MODE_MASK;
     let by_mask = found & 0o777 == first.bits() & !mask;
     Ok(by_mask.then_some((found & !0o777) | (first.bits() & !USUAL_MASK)))

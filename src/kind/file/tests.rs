@@ -65,7 +65,8 @@ impl Scene {
         build(path.to_str().unwrap(), fields).unwrap().run(&self.cx).await
     }
 
-    /// The error, with the temporary directory shown as `~`.
+    /// Runs a resource that must fail, and returns the error. The temporary directory is shown as
+    /// `~`.
     async fn refused(&self, name: &str, fields: &[(&str, &str)]) -> String {
         let error = self.run(name, fields).await.unwrap_err();
         error.replace(self.dir.path().to_str().unwrap(), "~")

@@ -1,11 +1,12 @@
-//! The user and group that a process runs as. The run fails if the agent may not switch to them.
+//! The user and group that a process runs as. The run fails if the agent lacks the permission to
+//! switch to them.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, Uid, User};
 
-/// The settings that a process needs to run as a user and group. `None` means that the process
+/// The settings for running a process as a given user and group. `None` means that the process
 /// keeps the agent's setting.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Identity {

@@ -142,7 +142,7 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// The result of a process whose output the caller has read.
+    /// Builds the result for a process whose output the caller has read itself.
     pub(crate) fn of(status: ExitStatus, tail: &Tail) -> Self {
         let (code, signal) = (status.code(), status.signal());
         Ended { code, signal, tail: tail.text(), ..Ended::default() }

@@ -24,7 +24,8 @@ pub(crate) struct Pipe {
 type Given<'g, 'v> = &'g [Option<Val<'v>>];
 type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
 
-/// All filters except `default`, which handles undefined values.
+/// All filters except `default`. The parser treats `default` separately, because it accepts
+/// undefined values.
 pub(crate) static PIPES: [Pipe; 18] = [
     pipe("basename", &[], 0, |run, of, _| remade(run, of, basename)),
     pipe("dirname", &[], 0, |run, of, _| remade(run, of, dirname)),
@@ -195,7 +196,8 @@ fn join<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> 
     run.made(joined.len(), || joined)
 }
 
-/// Replaces each item by its attribute, or by the result of a filter.
+/// Replaces each item with one of its attributes, or with the result of a filter applied to the
+/// item.
 fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let name = text(&given[0])?;
     let filter = PIPES.iter().find(|one| Some(one.name) == name.as_deref() && one.needs == 0);

@@ -90,7 +90,7 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    /// The operation for the test with this name.
+    /// The operation for the Jinja test with this name, such as `startingwith`.
     pub(crate) fn test(name: &str) -> Option<Self> {
         match name {
             "in" => Some(Op::In),

@@ -57,7 +57,7 @@ impl Bound {
         self.cluster
     }
 
-    /// Whether the member answers a read, which it can only do with a leader.
+    /// Whether the member answers a read. It can answer only if it has a leader.
     pub(super) async fn answers(&self) -> bool {
         header(&mut self.client(), PROBE_TIMEOUT * 4)
             .await

@@ -253,8 +253,8 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Cap the time limit. Attempts that fail immediately would otherwise double
-                        // it many times within one call.
+                        // Double the time limit, but cap it: one call can make many attempts if
+                        // they fail immediately.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // If only one endpoint is left and rejects connections, this keeps the loop
@@ -341,8 +341,8 @@ impl Store for EtcdStore {
 
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.call(|mut client: Client| async move {
-            // Opening the stream sends one refresh and waits for the answer. The client library
-            // does not expose the response header.
+            // Opening the keep-alive stream renews the lease once and waits for the answer. The
+            // client library does not expose the response header.
             client.lease_keep_alive(lease.0).await?;
             Ok((None, ()))
         })
@@ -419,7 +419,8 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
-/// Decides whether an error concerns only this endpoint or the request itself.
+/// Decides whether an error is specific to this endpoint, or whether the request would fail on
+/// every endpoint.
 pub(crate) fn classify(error: &EtcdError) -> Failure {
     match error {
         EtcdError::GRpcStatus(status) => classify_status(status.code() as i32, status.message()),

@@ -3,8 +3,8 @@
 //! The lines from the first to the last changed resource are read as a separate list. Their two
 //! parent keys, `resources:` and the kind, are prepended with the original indentation. The parser
 //! then reads the lines exactly as it would in the whole text. If the lines are not a list of
-//! resources, or cause any error or warning, the caller must read the whole text. Only that full
-//! read reports the mistakes.
+//! resources, or cause any error or warning, the caller must read the whole text. Mistakes are
+//! reported only when the whole text is read.
 
 use std::ops::Range;
 

@@ -92,7 +92,7 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
 }
 
 /// The first byte of each entry's line, and the common indentation of the dashes. `None` if an
-/// entry does not start with `- ` on its own line.
+/// entry does not directly follow a `- ` that starts its line, or if the dashes are not aligned.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {

@@ -60,7 +60,7 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
         names.check_end(&one.receive.from, one.from_span, sink);
     }
     let stated = graph::stated_edges(program);
-    // Skip a resource that receives from itself. This mistake was already reported.
+    // Skip the edge of a resource whose `recv` names itself. This mistake was already reported.
     let edges: Vec<EdgeSpec> = stated
         .into_iter()
         .enumerate()

@@ -104,7 +104,7 @@ fn unknown_key(kind: &Kind, key: &str, span: Span, sink: &mut Findings) {
     sink.add_with_hint(found, || suggest(key, names, "known keys"));
 }
 
-/// Whether the field may be received. Reports an error if the field sets the path of the resource.
+/// Whether `recv` may set the field. Reports an error if the field sets the path of the resource.
 fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool {
     if !kind.places().contains(&field.name) {
         return true;

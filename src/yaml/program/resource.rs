@@ -178,7 +178,7 @@ impl Draft {
         }
     }
 
-    /// Reports a resource that receives from itself, or an exported resource that has `recv`.
+    /// Reports a resource whose `recv` names itself, or an exported resource that has `recv`.
     fn check_receives(&self, id: &ResourceId, export: Option<&Export>, sink: &mut Findings) {
         for one in self.receives.values() {
             if one.receive.from == *id {

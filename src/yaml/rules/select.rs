@@ -196,8 +196,8 @@ pub(crate) fn condition(lead: &str, value: &Node, sink: &mut Findings) -> Option
     (sink.mark() == before).then_some(Where::All(all))
 }
 
-/// Whether a condition restricts the exporting hosts by name or by host label, whatever else an
-/// export contains.
+/// Whether the condition accepts only exports from certain hosts, selected by name or by host
+/// label.
 pub(crate) fn chooses_hosts(condition: &Where) -> bool {
     match condition {
         Where::All(list) => list.iter().any(chooses_hosts),

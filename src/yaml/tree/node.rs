@@ -15,7 +15,7 @@ pub(crate) struct Node {
     pub(crate) weight: Weight,
 }
 
-/// The size of a value, including the value itself and resolved aliases.
+/// The size of a value and everything nested in it, with aliases expanded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Weight {
     pub(crate) values: usize,

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use crate::diag::Span;
 
 /// The byte positions of characters and lines. The index stores one position for every [`STRIDE`]
-/// characters. An index of lines would be huge for a text that consists of line breaks.
+/// characters. One position per line would need too much memory if the text is mostly line breaks.
 pub(crate) struct Places {
     marks: Vec<Mark>,
     /// The last requested character. The next request is usually for a character shortly after it.

@@ -68,7 +68,7 @@ enum Open {
 enum Wanted {
     /// The first entry of the document.
     Root,
-    /// The value of the previous line's key, which starts in this column.
+    /// The value of the key on the previous line. The number is the column of that key.
     Below(usize),
     /// Another entry of an open list or map.
     More,

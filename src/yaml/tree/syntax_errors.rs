@@ -72,7 +72,7 @@ struct Line<'a> {
     number: usize,
 }
 
-/// The last 50 lines up to the line number `last`. With `usize::MAX`, returns all lines.
+/// Returns up to 50 lines, ending with line `last`. If `last` is `usize::MAX`, returns all lines.
 fn lines(text: &str, last: usize) -> Vec<Line<'_>> {
     const BEFORE: usize = 50;
     let mut start = 0;

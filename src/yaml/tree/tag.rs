@@ -27,7 +27,8 @@ pub(crate) fn is_plain(
     }
 }
 
-/// Reports any tag other than the core schema's tag `suffix`.
+/// Reports an error if the tag is not the expected core schema tag. `suffix` names that tag, such
+/// as `map`.
 pub(crate) fn expect(tag: Option<&Tag>, suffix: &str, span: Span, sink: &mut Findings) {
     let same = |tag: &Tag| tag.is_yaml_core_schema() && tag.suffix == suffix;
     if let Some(tag) = tag.filter(|tag| !same(tag) && !is_unspecific(tag)) {

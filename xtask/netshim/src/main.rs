@@ -131,7 +131,8 @@ fn accept(queue: &OwnedFd, packet: u32) -> Result<(), Errno> {
     net::send(queue, &netlink::accept(packet), SendFlags::empty()).map(|_| ())
 }
 
-/// Opens a netlink socket. Without a protocol, the socket is for devices and routes.
+/// Opens a netlink socket. If `protocol` is `None`, it uses `NETLINK_ROUTE`, which reports devices
+/// and routes.
 fn socket(protocol: Option<Protocol>, groups: u32) -> Result<OwnedFd, Errno> {
     let family = AddressFamily::NETLINK;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

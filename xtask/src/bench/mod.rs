@@ -106,7 +106,8 @@ fn etcd() -> anyhow::Result<PathBuf> {
     fs::canonicalize(etcd).context("cannot find the etcd binary")
 }
 
-/// For each row: its name, whether it is measured by default, and the function that measures it.
+/// The rows of a benchmark's result table. Each has a name, a flag for whether it is measured by
+/// default, and the function that measures it.
 type Rows<T> = [(&'static str, bool, T)];
 
 /// Selects the rows in `named`, or the default rows if `named` is empty.

@@ -28,8 +28,8 @@ pub(super) struct Row {
     pub(super) also: String,
 }
 
-/// The goal of a row. It sets a maximum for the value on the reference machine, and optionally for
-/// the ratio between the value and the baseline.
+/// The goal of a row. `most` is the maximum value on the reference machine. `ratio` is the maximum
+/// ratio of the value to the baseline.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Goal {
     name: &'static str,

@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches; this also updates the parts that
-        /// wildcards match
+        /// Record all output again, even if it still matches; this also updates the text that is
+        /// shown in place of wildcards
         #[arg(long)]
         fresh: bool,
     },
@@ -140,7 +140,7 @@ fn prose(pages: &[library::Page], program: &clap::Command) -> anyhow::Result<()>
 
 /// Lists all blocks: chapter, name, place, action, last duration and requirements.
 fn list(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
-    // The estimate for each block is the time of its last run.
+    // The durations come from the last full run.
     let stamp = provenance::last(library);
     for page in library.pages()? {
         let needs = page.chapter.header.needs.iter().map(|need| need.name());

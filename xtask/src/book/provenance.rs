@@ -71,7 +71,7 @@ fn version_in(lines: &[String]) -> Option<String> {
 }
 
 impl Stamp {
-    /// Asks a node once for the versions of its programs.
+    /// Asks the first node for the versions of its programs. Skips versions that are already known.
     pub(crate) fn versions(&mut self, stage: &dyn Stage) {
         let Some(node) = stage.nodes().into_iter().next() else { return };
         for (name, program, version) in PROGRAMS {

@@ -21,7 +21,7 @@ pub(super) struct Attempt {
 }
 
 /// Creates the directory of a deploy. Its graph exports a small file that contains `text`. The
-/// graph also joins two files of the deploy into a marker file, which shows whether both arrived.
+/// graph also concatenates two deployed files into a marker file, which shows whether both arrived.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(

@@ -52,9 +52,9 @@ const REPAIR: &str = "45s";
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
-/// How long to retry two operations that can fail briefly. A restarted node cannot create a join
-/// token at once. On a busy machine, the container engine may fail to freeze a node that is
-/// starting many processes.
+/// How long to retry adding or pausing a node. Adding needs a join token, which a node cannot
+/// create right after a restart. Pausing can fail on a busy machine while the node is starting many
+/// processes.
 const TOKEN: Duration = Duration::from_secs(10);
 /// The exit code of a command whose fault has no effect on this machine.
 const NO_EFFECT: i32 = Exit::NO_EFFECT as i32;
@@ -231,7 +231,8 @@ fn side_by_side(
 /// Runs one schedule on its own cluster, and prints and records the results.
 ///
 /// # Errors
-/// No cluster can be created, or the results cannot be written. Other schedules would fail, too.
+/// Fails only on problems that would affect all schedules: no cluster can be created, or the
+/// results cannot be written.
 fn one(row: Row, args: &Args, folder: &Path, file: &Path) -> anyhow::Result<()> {
     let seed = row.seed;
     let events = schedule::plan(seed, &args.frame());

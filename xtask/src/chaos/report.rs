@@ -1,4 +1,5 @@
-//! Reports on many schedules as Markdown, for readers who do not know the code.
+//! Formats the results of many schedules as a Markdown report, for readers who do not know the
+//! code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -221,7 +222,7 @@ fn again(before: &[Row]) -> String {
     }
 }
 
-/// The versions of all programs and machines.
+/// Lists the builds, program versions and processor counts that the schedules ran with.
 fn versions(rows: &[Row]) -> String {
     let mut all: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for row in rows.iter().filter(|row| !row.versions.is_empty()) {

@@ -52,7 +52,7 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// The output for progress messages.
+    /// The printer for progress messages.
     pub(crate) fn ui(&self) -> Ui {
         Ui::new(self.json || self.quiet, false)
     }
@@ -60,7 +60,8 @@ impl Global {
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Start a cluster, or only the nodes that are missing, and wait until the cluster is ready
+    /// Start a cluster and wait until it is ready; if the cluster exists, start only its missing
+    /// nodes
     Up(Up),
     /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
     /// cluster
@@ -122,8 +123,8 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters left behind by commands that were killed
     Gc {
-        /// Remove a cluster only at this age if the command that created it might still be running,
-        /// for example on another machine
+        /// Minimum age for removing a cluster whose creating command might still be running, for
+        /// example on another machine
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed

@@ -32,7 +32,8 @@ pub(crate) fn owned(owner: &Owner) -> Owned {
     }
 }
 
-/// Identifies the current boot and pid namespace. A pid is only unique within them.
+/// Identifies the current boot and the pid namespace, because a pid is unique only within one boot
+/// and one namespace.
 fn place() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();

@@ -221,8 +221,7 @@ async fn cut_off(
     }
 }
 
-/// Prints the result of a command as JSON if `--json` is set. The command prints its text output
-/// itself.
+/// Prints the result of a command as JSON if `--json` is set. Text output is left to the caller.
 fn print_json(
     global: &Global,
     what: &str,

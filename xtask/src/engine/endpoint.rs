@@ -59,7 +59,7 @@ struct Docker {
 }
 
 impl Endpoint {
-    /// Finds the address of the engine for the user of this process.
+    /// Finds the address of the current user's container engine.
     ///
     /// # Errors
     /// The current context does not exist or cannot be used. The error names the context and

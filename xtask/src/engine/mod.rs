@@ -2,8 +2,8 @@
 //! same API with nodes that are plain processes.
 //!
 //! Only this module uses bollard. Errors are distinguished by status code, never by text. Requests
-//! use no field newer than API 1.41. bollard 0.21 sends no API version, so each engine assumes the
-//! newest API version that it supports.
+//! use only fields that exist in API version 1.41. Because bollard 0.21 sends no API version, each
+//! engine assumes the newest version that it supports.
 
 use std::collections::BTreeMap;
 use std::fmt;

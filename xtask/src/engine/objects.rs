@@ -206,9 +206,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. Disconnects any removed containers that
-    /// the network still lists. If a container still uses the network, the error names that
-    /// container.
+    /// Removes a network. Succeeds if it does not exist. The network may still list containers that
+    /// no longer exist, so this function disconnects them. If a container still uses the network,
+    /// the error names that container.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

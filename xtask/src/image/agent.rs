@@ -175,8 +175,8 @@ mod tests {
     use super::{Memory, sources};
     use crate::paths;
 
-    /// The line of a source file that reads `QUORATE_CHECKOUT`. That line makes cargo rebuild the
-    /// program when the checkout's path changes.
+    /// Returns the line of `source` that reads the environment variable `QUORATE_CHECKOUT`. That
+    /// line makes cargo rebuild the program when the checkout's path changes.
     fn mark(source: &str) -> String {
         let text = std::fs::read_to_string(paths::root().join(source)).unwrap();
         text.lines().find(|line| line.contains("(\"QUORATE_CHECKOUT\")")).unwrap().to_owned()

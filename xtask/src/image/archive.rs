@@ -1,8 +1,8 @@
 //! Packs layers into an archive that the engine can load.
 //!
-//! The archive is meant for `docker load`. `docker import` would create a new image every time and
-//! leave the old one behind. Loading the same bytes results in the same image on Docker and on
-//! Podman.
+//! The archive is meant for `docker load`, because `docker import` would create a new image every
+//! time and leave the old one behind. Loading the same bytes results in the same image on Docker
+//! and on Podman.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -21,7 +21,7 @@ pub(crate) const LABELS: [(&str, &str); 1] = [("dev.quorate.schema", "1")];
 pub(crate) const ENVIRONMENT: [&str; 2] =
     ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "QUORATE_IMAGE=node"];
 
-/// An archive and the key of its content.
+/// An archive and its key, which is a digest of its content.
 pub(crate) struct Built {
     /// The digest of both layers, as twelve hex digits.
     pub(crate) key: String,
@@ -42,7 +42,7 @@ pub(crate) fn build(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
     Ok(Built { key, bytes })
 }
 
-/// Packs an archive with a key and tags from the caller.
+/// Packs the layers into an archive, using the given image key and tags.
 ///
 /// # Errors
 /// A path does not fit into a tar archive.

@@ -1,5 +1,5 @@
-//! Downloads etcd and busybox from the distribution into the target folder, without root and
-//! without installing them.
+//! Downloads the Linux distribution's etcd and busybox packages into the target folder. It needs no
+//! root privileges and installs nothing.
 //!
 //! It uses its own copy of the package lists, because the machine's lists may be missing or old.
 

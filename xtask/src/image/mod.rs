@@ -249,8 +249,8 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
         }
     };
     engine.load_image(archive).await?;
-    // Tag the image again, so that the engine records when it was tagged. `cluster gc` finds old
-    // images by that time, because all our images have the same creation time.
+    // Tag the image again, so that the engine records when it was tagged. `cluster gc` uses this
+    // timestamp to find old images, because all our images have the same creation time.
     engine.tag_image(&image.tag, NODE_IMAGE, &image.key).await?;
     let size = engine.image_size(&image.tag).await?.unwrap_or_default();
     Ok(Loaded { size, fresh: true })

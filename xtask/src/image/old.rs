@@ -58,7 +58,7 @@ fn old(images: &[Image], containers: &[Container]) -> Vec<String> {
     };
     let mut kept: BTreeMap<&str, usize> = BTreeMap::new();
     let old = images.iter().filter(|image| !used(image)).filter(|image| {
-        // Count the images of nodes and those of helpers separately.
+        // Count node images and helper images separately.
         let tag = image.tags.first().map(String::as_str).unwrap_or_default();
         let count = kept.entry(tag.rsplit_once(':').map_or(tag, |(name, _)| name)).or_default();
         *count += 1;

@@ -67,7 +67,8 @@ pub(crate) fn write(name: &str, memory: &impl Serialize) {
     drop(written);
 }
 
-/// The key of the image with these programs, if none of its inputs has changed.
+/// Returns the recorded key (digest) of the image with these programs, if no input file has
+/// changed.
 pub(crate) fn recall(given: &Given, arch: &str) -> Option<String> {
     let memory: Memory = read("image.json")?;
     let same = memory.programs == programs(given) && memory.arch == arch;

@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::paths::Exit;
 use crate::project::TOOLS_IMAGE;
 
-/// Folders for administrators' programs, which a user's `PATH` may lack.
+/// Folders with system programs. A user's `PATH` may not include these folders.
 const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
 /// Loads the image into the engine and returns its tag. If the engine has it already, this needs

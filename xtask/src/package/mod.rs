@@ -84,7 +84,7 @@ fn absent(failure: std::io::Error) -> std::io::Result<()> {
     }
 }
 
-/// The version of the workspace, and the time of the last commit.
+/// The package version: the workspace's version, followed by `+` and the time of the last commit.
 fn version() -> String {
     let mut git = Command::new("git");
     // Set `safe.directory`, because the clone may belong to another user.

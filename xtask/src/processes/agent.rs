@@ -15,7 +15,7 @@ use super::Process;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 /// Time between two requests for an agent's status.
 const ASK_EVERY: Duration = Duration::from_millis(5);
-/// Time between two stop signals. If they are closer, the kernel may deliver only one.
+/// Time between two stop signals. With a shorter gap, the kernel may deliver only one of them.
 const SIGNAL_GAP: Duration = Duration::from_millis(200);
 
 /// An agent. Dropping it kills the process.

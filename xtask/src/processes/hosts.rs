@@ -1,5 +1,5 @@
-//! Runs the hosts of a cluster on loopback, each with an agent or only an etcd. Also contains the
-//! baseline script, which forms the same cluster without agents.
+//! Runs the hosts of a cluster on loopback. Each host runs either an agent or only etcd. The
+//! function [`script`] forms the same cluster without agents, as a baseline for comparisons.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -162,7 +162,7 @@ impl Host {
         self.command_exits(programs, &["deploy", &site], &[0])
     }
 
-    /// Stores a deploy from this host, without waiting for the hosts to apply it.
+    /// Deploys a directory from this host, without waiting for the hosts to apply it.
     pub(crate) fn store(&self, programs: &Programs, site: &Path) -> anyhow::Result<()> {
         let site = site.to_string_lossy();
         self.command_exits(programs, &["deploy", "--wait", "0", &site], &[0, NOT_READY])
@@ -257,7 +257,7 @@ impl Host {
         self.run(command)
     }
 
-    /// Starts `etcdctl`, which watches the agents' keys.
+    /// Starts `etcdctl watch` on the agents' key prefix.
     fn watcher(&mut self, programs: &Programs, url: &str) -> anyhow::Result<()> {
         let mut command = Command::new(programs.etcd.with_file_name("etcdctl"));
         command.env("ETCDCTL_API", "3").args(["--endpoints", url]);
@@ -311,8 +311,8 @@ impl Drop for Host {
     }
 }
 
-/// Starts all agents at once and waits until `size` voters serve. The first agent creates the
-/// cluster.
+/// Starts all agents at once and waits until `size` voters answer reads. The first agent creates
+/// the cluster.
 pub(crate) fn form(
     programs: &Programs,
     hosts: &mut [Host],

@@ -61,8 +61,8 @@ const NEEDS_ENGINE: &str = "engine_";
 
 /// Runs one test at a time. Used for tests that measure times, and for second attempts.
 const ALONE: &str = "--test-threads=1";
-/// Runs three tests at a time on two processors, because tests with containers spend a third of
-/// their time waiting.
+/// Runs three tests at a time. This suits two processors, because tests with containers spend a
+/// third of their time waiting.
 const IN_PARALLEL: &str = "--test-threads=3";
 /// The name filter for the container tests that measure times and disk usage.
 const MEASURE: &str = "figures::";
@@ -136,7 +136,8 @@ impl Runner {
         match self {
             // The slowest test takes about two minutes on a busy machine.
             Runner::Programs { .. } => Duration::from_mins(8),
-            // The toolkit prints its progress on standard error, so this limits its whole run.
+            // The toolkit prints its progress on standard error, so this limit applies to its whole
+            // run.
             Runner::Xtask(_) => Duration::from_mins(45),
         }
     }

@@ -49,7 +49,7 @@ fn number(parts: &[&str], word: &str) -> Option<usize> {
     })
 }
 
-/// Reads a line of libtest about one test: its name, and whether it passed.
+/// Parses libtest's result line for one test. Returns the test's name and whether it passed.
 pub(super) fn test_of_line(line: &str) -> Option<(&str, bool)> {
     let (name, result) = line.trim().strip_prefix("test ")?.split_once(" ... ")?;
     match result {
@@ -66,8 +66,8 @@ pub(super) struct Progress {
     announced: Option<usize>,
     finished: Counts,
     ignored: usize,
-    /// The tests that have started but have no result yet. libtest names a test early only if it is
-    /// slow, or if tests run one at a time.
+    /// The tests that have started but have no result yet. Before the result, libtest prints a
+    /// test's name only if the test is slow, or if tests run one at a time.
     unfinished: BTreeSet<String>,
 }
 
@@ -75,7 +75,8 @@ impl Progress {
     /// Reads the next line of the program's output.
     pub(super) fn line(&mut self, line: &str) {
         if let Some((count, _)) = line.strip_prefix("running ").and_then(|it| it.split_once(' ')) {
-            // Keep the first number, because a test can start another test program.
+            // Keep the first count, because a test can start another test program, which prints its
+            // own count.
             self.announced = self.announced.or(count.parse().ok());
         } else if line.starts_with("test result: ") {
             *self = Progress::default();

@@ -1,7 +1,7 @@
 //! Finds and builds the test programs of the workspace.
 //!
-//! One call builds all packages. With a selection of packages, cargo would choose other features
-//! for the shared libraries and compile them again.
+//! A single cargo call builds all packages. If only some packages were selected, cargo would choose
+//! other features for their common dependencies and compile them again.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};

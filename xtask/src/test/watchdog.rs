@@ -67,8 +67,8 @@ pub(super) fn run(
             Ok(Event::Line(line)) => on_line(&line),
             Ok(Event::Exit(exit)) => {
                 status = Some(exit.context("cannot wait for the tests")?);
-                // Spare the processes that do not hold an output open. They may be services, such
-                // as a container engine, which other tests still use.
+                // Kill only the processes that keep the program's stdout or stderr open. Other
+                // processes may be services that other tests still use, such as a container engine.
                 let holds_output = |pid: &str| {
                     [1, 2].iter().flat_map(|fd| target(pid, *fd)).any(|it| outputs.contains(&it))
                 };

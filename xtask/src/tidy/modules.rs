@@ -84,8 +84,8 @@ fn quoted(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(Into::into).collect()
 }
 
-/// Parses a cell of the owners' table: `` `graph`, xtask `tidy` `` becomes `graph` and `xtask
-/// tidy`.
+/// Parses a cell that lists the modules that may use a library: `` `graph`, xtask `tidy` `` becomes
+/// `graph` and `xtask tidy`.
 fn owners_in(cell: &str) -> BTreeSet<String> {
     cell.split(',').map(|part| part.replace('`', "").trim().to_owned()).collect()
 }

@@ -48,8 +48,8 @@ struct Node {
     id: String,
 }
 
-/// Reports licences that are not permitted, packages in several versions, and permissions that are
-/// not needed.
+/// Reports licences that are not permitted, packages that occur in several versions, and unused
+/// entries in [`PERMISSIONS`].
 pub(super) fn check(metadata: &Metadata, permissions: &Permissions) -> Vec<Finding> {
     let built: BTreeSet<&str> =
         metadata.resolve.nodes.iter().map(|node| node.id.as_str()).collect();

@@ -1,5 +1,5 @@
 //! Parses a Rust file for the checks. Finds its test code, and the Rust paths (such as
-//! `crate::a::B`) that the other code uses.
+//! `crate::a::B`) that its non-test code uses.
 
 use std::ops::RangeInclusive;
 
@@ -24,7 +24,7 @@ pub(super) struct Source {
     pub(super) test_lines: Vec<RangeInclusive<usize>>,
 }
 
-/// A path in the code outside tests.
+/// A Rust path that occurs in non-test code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Named {
     /// The segments of the path. A path to an item of the same crate is rewritten to start with

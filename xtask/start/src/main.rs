@@ -1,8 +1,9 @@
 //! `cargo xtask`: builds the toolkit and runs it.
 //!
-//! This program has no dependencies, so that cargo builds it within a second. Before a first build,
-//! it says what is built and how long that takes. The toolkit and the agent are always built with
-//! the Cargo features of the whole workspace, so that every library is compiled once.
+//! This program has no dependencies, so that cargo builds it within a second. Before the toolkit's
+//! first build, this program prints what it will build and how long that takes. The toolkit and the
+//! agent are always built with the Cargo features of the whole workspace, so that every library is
+//! compiled once.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

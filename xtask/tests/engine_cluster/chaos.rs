@@ -1,4 +1,4 @@
-//! Schedules of faults, while clients write.
+//! Tests `cargo xtask chaos`, which injects a schedule of faults while clients write.
 
 use std::process::Command;
 
@@ -28,7 +28,7 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
     assert_eq!((&line["seed"], &line["fine"]), (&2.into(), &true.into()), "{line}");
     assert!(line["writes"].as_u64() > Some(50), "{line}");
     assert!(!line["schedule"].as_str().unwrap_or_default().is_empty(), "{line}");
-    // A finished schedule is not repeated, and the report is written from its stored result.
+    // `--resume` does not repeat a finished schedule. It writes the report from the stored result.
     let page = folder.path().join("page.md");
     let text = chaos(&["--resume", "--report", page.to_str().unwrap()]);
     assert!(text.starts_with("already run: 1 of 1, "), "{text}");

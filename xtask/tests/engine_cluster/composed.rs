@@ -45,7 +45,7 @@ fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
         let checked = run(&form, "quorate-test", file, &["config", "-q"]);
         assert!(checked.status.success(), "{file}: {checked:?}");
     }
-    // Builds the image with the name that the files use.
+    // Build the image that the Compose files refer to.
     let mut image = Command::new(env!("CARGO_BIN_EXE_xtask"));
     assert!(image.args(["image", "build"]).status().unwrap().success());
     let start = Instant::now();

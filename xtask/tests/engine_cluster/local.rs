@@ -1,5 +1,5 @@
-//! Clusters of plain processes support the same commands, except those that need a network for each
-//! node.
+//! Clusters of plain processes support the same commands as clusters of containers, except commands
+//! that need a separate network stack for each node.
 
 use std::path::Path;
 use std::process::{Command, Output};

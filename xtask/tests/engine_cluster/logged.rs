@@ -11,7 +11,8 @@ use super::{Named, engine_there};
 
 /// Number of lines that each node writes.
 const LINES: usize = 1000;
-/// Writes the lines to the output of a node's main process, as if its agent did.
+/// A script that writes [`LINES`] lines to the output of a node's main process, as if the agent had
+/// logged them.
 const WRITE: &str =
     "i=0; while [ $i -lt 1000 ]; do i=$((i+1)); echo \"stamped $i\"; done >/proc/1/fd/1";
 

@@ -86,8 +86,8 @@ fn rounds(usual: u64) -> u64 {
     said.map_or(usual, |said: u64| said.max(usual))
 }
 
-/// A cluster with a name that no other test uses. Its leftovers are removed at the end. Its
-/// commands use a proxy to the engine.
+/// A cluster with a name that no other test uses. Its leftovers are removed when the test ends.
+/// Commands for this cluster reach the engine through a proxy.
 struct Named(String, wire::Proxy);
 
 impl Named {
@@ -403,7 +403,7 @@ fn engine_only_one_command_creates_a_cluster() {
     }
     let demo = Named::new("twice");
     let mut first = demo.spawn(&["up", "--wait", "60s"]);
-    // The first command holds the lock as soon as it has created an object.
+    // Wait until the first command has created an object, which shows that it holds the lock.
     let begun = Instant::now();
     while demo.left().is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(30), "the first command creates nothing");
@@ -500,7 +500,8 @@ fn closed_output_does_not_stop_commands() {
     }
 }
 
-/// Returns `count` random delays. They differ each time, so that many runs cover many moments.
+/// Returns `count` random delays. They differ in each run, so that repeated runs test many
+/// different timings.
 fn delays(count: u64, most: u64) -> Vec<Duration> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let mut seed = now.subsec_nanos().into();

@@ -1,5 +1,5 @@
-//! Nodes lose their power, and the container engine restarts. The other nodes continue, and each
-//! node returns with its identity.
+//! Tests power failures of nodes and a restart of the container engine. Unaffected nodes keep
+//! running, and each failed node comes back with the same name, address and member id.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -57,7 +57,8 @@ fn member(node: &Value) -> Option<[String; 3]> {
     Some([text(&node["name"]), text(&node["address"]), text(&own["id"])])
 }
 
-/// All nodes fail at the same time and return with their identity and data.
+/// Checks that all nodes keep their name, address, member id and data after `outage` has stopped
+/// them at the same time.
 fn comes_back(demo: &Named, outage: impl FnOnce()) {
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     demo.expect(0, &["exec", "h1", "--", &format!("{PUT} kept yes")]);

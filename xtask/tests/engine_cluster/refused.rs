@@ -123,7 +123,7 @@ fn engine_foreign_container_with_our_name_is_kept() {
     assert_eq!(ask("DELETE", &format!("/containers/{id}"), &Value::Null).unwrap().0, 204);
 }
 
-/// Removes images with tags that did not exist before.
+/// Removes the image tags that are not in `before`.
 fn forget_new(before: &[String]) {
     for tag in tags().iter().filter(|tag| !before.contains(tag)) {
         ask("DELETE", &format!("/images/{tag}"), &Value::Null).unwrap();
@@ -213,7 +213,8 @@ fn engine_impossible_faults_change_nothing() {
         // too long instead of missing, so accept that error too.
         let other = "error: loss is not possible here: /usr/sbin/nft: cannot access ";
         let printed = said(&output);
-        // The first delay in a checkout builds `netshim` and prints that before the error.
+        // The first `delay` command in a checkout builds `netshim`, and prints a message about the
+        // build before the error.
         let error = printed.find("error: ").map_or("", |at| &printed[at..]);
         if !(program == "ls" && error.starts_with(other)) {
             assert_eq!(error, format!("error: {wanted}\n"));

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 /// The requests that the fake engine has received.
 type Asked = Arc<Mutex<Vec<String>>>;
 
-/// A fake engine with three leftover networks. `free` can be removed, `stale` has an entry of a
-/// removed container, and `used` has a container of another user.
+/// A fake engine with three leftover networks. `free` can be removed, `stale` still lists a removed
+/// container, and `used` is in use by another user's container.
 struct Played {
     folder: tempfile::TempDir,
     asked: Asked,

@@ -77,7 +77,8 @@ const KNOWN: [&str; 55] = [
     "Mounts",
     "Aliases",
 ];
-/// Fields whose keys the toolkit chooses, such as label names. These keys are not API fields.
+/// Fields that hold a map whose keys the toolkit chooses, such as the labels. These keys are not
+/// API fields.
 const NAMES_OF_OURS: [&str; 5] =
     ["Labels", "EndpointsConfig", "PortBindings", "ExposedPorts", "Config"];
 

@@ -1,8 +1,8 @@
 //! Threads for blocking runs. The pool uses one thread for each processor. It adds more threads
 //! only while the existing ones hang.
 //!
-//! A thread that has finished runs polls the agent's loop itself. That poll often submits the
-//! thread's next run, so that no other thread has to wake up.
+//! When a thread has results to report, it polls the agent's loop itself. That poll often submits
+//! the thread's next run, so that no other thread has to wake up.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -255,7 +255,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
                 state.threads += 1;
                 state.idle += 1;
             }
-            // The existing threads do the work later.
+            // If no thread can be started, the existing threads run the jobs later.
             Err(error) => return Err(error),
         }
         Ok(())

@@ -46,7 +46,7 @@ fn pid_in(note: &Path) -> Option<Pid> {
     fs::read_to_string(note).ok()?.trim().parse().ok().map(Pid::from_raw)
 }
 
-/// Waits until the process is gone, or only waits to be reaped by init.
+/// Waits until the process is gone or is a zombie.
 async fn gone(pid: Pid) {
     condition("the process is gone", || {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

@@ -121,7 +121,8 @@ async fn link_that_replaces_a_directory_in_a_tree_is_not_followed() {
     scene.add(2, "marker").await;
     let before = kernel_watches(&scene.path("t"));
     assert!(before >= 2, "{before}");
-    // The watcher reads all three events together, and only the first one names a directory.
+    // The watcher reads the events of the next three calls together. By then, the new directory has
+    // been replaced by a symbolic link.
     for _ in 0..20 {
         fs::create_dir(scene.path("t/d")).unwrap();
         fs::remove_dir(scene.path("t/d")).unwrap();

@@ -22,10 +22,9 @@ const WITH_AGENT: u32 = 10;
 const MISSES: u32 = 3;
 /// How long a learner may take to answer before it counts as failed.
 const READY: Duration = Duration::from_secs(30);
-/// How long the log of a reachable learner may stand still while the learner catches up. After this
-/// time, the learner counts as stuck.
+/// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// How long a learner must stay ready before it gets a vote while some voter is unhealthy. A
+/// If a voter is unhealthy, a learner must stay ready for this long before it gets a vote. A
 /// controller that has just started skips this wait, which would otherwise delay each failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long to wait before removing a manually added voter, so that the operator has time to start

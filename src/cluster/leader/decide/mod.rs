@@ -33,8 +33,9 @@ pub struct Voter {
     pub dead: bool,
     /// The voter has asked to leave.
     pub leaving: bool,
-    /// The voter was added manually, for example with `etcdctl`. The controller assumes this if the
-    /// voter has no nomination record and no agent-generated name for a whole minute.
+    /// The voter was added manually, for example with `etcdctl`. The controller assumes this if,
+    /// for a whole minute, the voter has had neither a nomination record nor a member name that an
+    /// agent generated.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,
@@ -264,7 +265,7 @@ impl DecisionInput {
         self.voters.len() > self.least() && self.votes().without(voter.up).has_quorum()
     }
 
-    /// Whether the voters that answer still have a quorum after a ready learner becomes a voter.
+    /// Whether the reachable voters still have a quorum after a ready learner becomes a voter.
     pub fn can_promote(&self) -> bool {
         self.votes().promoted().has_quorum()
     }

@@ -15,8 +15,8 @@ const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// The reason that goes into the name of the data archive after a failed attempt to create a
-/// cluster.
+/// The reason for archiving the data after a failed attempt to create a cluster. It becomes part of
+/// the archive's name.
 const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.
@@ -43,9 +43,9 @@ impl Membership {
                 if now.saturating_sub(judged) > LEADERLESS =>
             {
                 self.stage = Stage::Starting { since, judged: now };
-                // A member that starts without a quorum does not answer clients, but a missing
-                // answer can also have other causes. So if etcd does not answer, report a missing
-                // quorum only if too few of the other voters answer.
+                // A member that starts without a quorum does not answer clients. But etcd can fail
+                // to answer for other reasons too, so report a missing quorum only if too few other
+                // voters are reachable.
                 let alone = self.phase == Phase::Member && !quorum;
                 if health.is_none() && !alone {
                     return Vec::new();

@@ -17,7 +17,7 @@ const JOIN: Duration = Duration::from_secs(30);
 /// How long the first member may take to become the leader. The limit matters if etcd was killed
 /// before it wrote its first entries: its log then lists no voters, so no election can succeed.
 const FOUND: Duration = Duration::from_secs(15);
-/// How long the start of etcd may be delayed to correct this host's URLs in the member list.
+/// The time limit for correcting this host's URLs in the member list before etcd starts.
 const READDRESS: Duration = Duration::from_secs(2);
 /// The first and the longest pause before etcd starts again.
 pub(super) const BACKOFF: (Duration, Duration) =
@@ -247,8 +247,8 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // Spares are chosen by the age of their offers. A host that failed to join gets a
-                // fresh time, so that other spares are tried first.
+                // Spares are chosen by the age of their offers. After a failed join, the offer gets
+                // the current time, so that other spares are tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),

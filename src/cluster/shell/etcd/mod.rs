@@ -1,4 +1,4 @@
-//! Works with etcd: its process, requests to single members, its users and snapshots.
+//! Manages the etcd process, etcd users and snapshots, and sends requests to individual members.
 
 mod peer_port;
 pub(crate) mod private;

@@ -33,12 +33,12 @@ const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
 
-/// The names of etcd's Unix sockets for clients and for peers. A regular etcd of an agent also has
-/// the client socket.
+/// The names of etcd's Unix sockets for clients and for peers. The etcd that an agent normally runs
+/// has a client socket with the same name.
 const CLIENT: &str = "client:0";
 const PEER: &str = "peer:0";
 
-/// A running private etcd.
+/// A running temporary etcd that other hosts cannot reach.
 pub(crate) struct Private {
     running: Running,
     /// The thread that started etcd. Dropping this value ends the thread, and the kernel then stops

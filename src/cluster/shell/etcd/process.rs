@@ -1,6 +1,6 @@
-//! The etcd process: finds the program, starts it so that it never outlives the agent, reads its
-//! log and reports its exit. The agent sends signals only to its own child, or to an orphaned etcd
-//! that uses its state directory.
+//! Manages the etcd process: finds the program, starts it so that it never outlives the agent,
+//! reads its log and reports its exit. The agent sends signals only to its own child, or to an
+//! orphaned etcd that uses the agent's state directory.
 
 use std::collections::{HashMap, VecDeque};
 use std::ffi::OsString;

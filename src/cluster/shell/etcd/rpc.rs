@@ -190,7 +190,7 @@ impl Rpc {
         self.order(url, client.move_leader(to)).await.map(drop)
     }
 
-    /// Returns the members that have raised the alarm for a full store.
+    /// Returns the members that have raised etcd's `NOSPACE` alarm (the store is full).
     pub(crate) async fn full_members(&self, url: &str) -> Result<Vec<u64>, String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         let (get, any) = (AlarmAction::Get, AlarmType::None);
@@ -199,7 +199,7 @@ impl Rpc {
         Ok(full.map(AlarmMember::member_id).collect())
     }
 
-    /// Clears one member's alarm for a full store.
+    /// Clears one member's `NOSPACE` alarm.
     pub(crate) async fn disarm(&self, url: &str, id: u64) -> Result<(), String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         let mut options = AlarmOptions::new();
@@ -219,7 +219,8 @@ impl Rpc {
         }
     }
 
-    /// Makes a member return its free space to the disk. The member does not answer meanwhile.
+    /// Defragments a member's database, which frees disk space. The member does not answer during
+    /// that time.
     pub(crate) async fn defragment(&self, url: &str) -> Result<(), String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         match timeout(DEFRAGMENT, client.defragment()).await {

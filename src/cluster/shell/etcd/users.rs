@@ -42,7 +42,7 @@ pub struct AuthView {
 
 /// Why etcd rejected a change.
 enum AuthRefusal {
-    /// The requested state exists already.
+    /// etcd is already in the requested state.
     Already,
     Other(String),
 }
@@ -65,7 +65,7 @@ impl From<Error> for AuthRefusal {
     }
 }
 
-/// Treats an error as success if it says that the requested state already exists.
+/// Treats an error as success if it says that etcd is already in the requested state.
 fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
     match answer.map_err(AuthRefusal::from) {
         Ok(_) | Err(AuthRefusal::Already) => Ok(()),

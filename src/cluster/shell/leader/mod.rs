@@ -50,7 +50,7 @@ const BRISK: Duration = Duration::from_secs(1);
 /// The pause before a member is added at the address of a removed member. If the removal and the
 /// addition happen within one second, etcd reports the new member as removed.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
-/// How many finished changes are kept.
+/// How many finished membership changes the history keeps.
 const HISTORY: usize = 200;
 
 /// The result of one check.
@@ -201,7 +201,7 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
             }
         };
         // Also wake up when `claim` changes. The watch on the store is not enough: when this host
-        // claims its host name, the event arrives before `claim` is updated.
+        // claims its host name, the watch event arrives before `claim` is updated.
         let news = async {
             tokio::select! {
                 () = woken => {}

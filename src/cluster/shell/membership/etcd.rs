@@ -31,7 +31,7 @@ const LEARNER_POLL: Duration = Duration::from_millis(200);
 const VOTER_POLL: Duration = Duration::from_secs(1);
 
 /// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start,
-/// because it would vote in elections without the writes that it has already acknowledged.
+/// because it would vote in elections although it has lost writes that it acknowledged.
 pub(crate) fn is_forgetful(agent: &Context) -> bool {
     matches!(agent.folder.identity().phase, Phase::Member | Phase::Leaving)
         && agent.folder.data() != DataOwner::Ours
@@ -128,7 +128,7 @@ pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     }
 }
 
-/// Returns the message for the case that an unknown etcd answers at this host's URL.
+/// Returns the message that reports an unknown etcd at this host's URL.
 pub(crate) fn stranger(agent: &Context) -> String {
     let identity = agent.folder.identity();
     let show = |id: Option<u64>| id.map(show_id).unwrap_or_else(|| "none".into());

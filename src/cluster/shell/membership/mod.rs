@@ -110,7 +110,7 @@ struct MembershipRunner<'a> {
     events: mpsc::UnboundedReceiver<EventWithWords>,
     /// The command that is running.
     work: Option<(Command, BoxFuture<'a, EventWithWords>)>,
-    /// Waits for the end of the etcd child.
+    /// Completes when the etcd process exits.
     child: Option<BoxFuture<'a, Exit>>,
     /// The next probe of our etcd, and its timing.
     look: Option<BoxFuture<'a, Option<MemberStatus>>>,
@@ -279,7 +279,7 @@ impl<'a> MembershipRunner<'a> {
     }
 }
 
-/// Waits for the future and clears `of`. Never returns if `of` is `None`.
+/// Waits for the future in `of`, and then sets `of` to `None`. Never returns if `of` is `None`.
 pub(super) async fn outcome_of<T>(of: &mut Option<BoxFuture<'_, T>>) -> T {
     let Some(future) = of else { return std::future::pending().await };
     let value = future.await;

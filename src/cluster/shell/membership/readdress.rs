@@ -5,9 +5,9 @@
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
 
-/// Asks another voter to correct our peer URLs in the list of members, if they have changed.
-/// Otherwise, no request is sent, because the other voters may need this member for a quorum before
-/// they can answer.
+/// If this member's peer URLs have changed, asks another voter to correct them in the member list.
+/// If the URLs are unchanged, sends no request, because the other voters may be unable to answer
+/// until this member restores their quorum.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

@@ -233,7 +233,7 @@ async fn create_again(
     folder.remember_endpoints(&identity.client).map_err(|why| why.to_string())
 }
 
-/// Whether a snapshot's file can be restored.
+/// Checks that a snapshot file can be restored.
 fn whole(file: &Path) -> Result<(), Failure> {
     match snapshots::check(file) {
         Ok((_, true)) => Ok(()),

@@ -36,7 +36,7 @@ pub(super) async fn run(
     ))
 }
 
-/// The next step for the other hosts.
+/// The message that tells the operator what to do on the other hosts.
 pub(super) const REJOIN: &str = "on other hosts of the old cluster, run `quorate cluster rejoin`";
 
 /// Creates a new cluster from the data of a learner, since etcd itself cannot make a learner the

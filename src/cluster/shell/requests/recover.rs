@@ -17,9 +17,9 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
         Recovery::LostQuorum { from, peer, addresses_changed } => {
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
             // The recovery runs after the agent has stopped, and can only use certificates in the
-            // state directory. With other certificates, it cannot ask the other voters whether the
-            // quorum is lost. The agent has just asked them, so it sets `from`, which skips that
-            // check.
+            // state directory. If the host uses user-provided certificates, the recovery therefore
+            // cannot ask the other voters whether the quorum is lost. The agent has just asked
+            // them, so it sets `from`, which makes the recovery skip that check.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

@@ -12,7 +12,8 @@ use crate::cluster::topology::records::Versioned;
 use crate::ident::counted;
 use crate::store::Store;
 
-/// Shows the plan for `n`, or for the current size, and writes `n` unless `dry` is set.
+/// Shows the planned changes for the desired size `n` (default: the current desired size). Stores
+/// `n` unless `dry` is set.
 pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served {
     let known = context(agent).await?;
     let unwritten = "the desired size is not known yet: the cluster is still starting; try again";

@@ -84,9 +84,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // Check that this etcd version can use the existing data, but only if the cluster has a leader.
-    // Without a leader, the other members may need this member for a quorum. So etcd is started
-    // anyway, and makes its own check.
+    // If the cluster has a leader, check that this etcd version can use the existing data. Without
+    // a leader, skip the check and start etcd, because the other members may need this member for a
+    // quorum. etcd then checks the data itself.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)

@@ -1,4 +1,5 @@
-//! Checks that etcd can listen on its ports, and names the process that uses one of them.
+//! Checks that etcd can listen on its ports. If a port is in use, the error names the process that
+//! uses it.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -54,8 +55,8 @@ fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
     Err(taken(at, flag, owner(at), other_user(at)))
 }
 
-/// Returns the error for a port in use. If the agent may not inspect other users' processes, the
-/// error names only the user.
+/// Returns the error for a port in use. If the agent cannot inspect the process on that port, the
+/// error names only the user who runs it.
 fn taken(
     at: SocketAddr,
     flag: &'static str,

@@ -337,8 +337,8 @@ impl StateFolder {
     }
 }
 
-/// Whether the agent created this archive automatically. The name of an archive that a user's
-/// command created ends in `before-restore`, or has a timestamp without a fraction.
+/// Whether the agent created this archive automatically. If a user's command created the archive,
+/// its name ends in `before-restore` or has a timestamp in whole seconds.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -348,8 +348,8 @@ fn is_automatic(archive: &Path) -> bool {
     })
 }
 
-/// Rejects a directory that is used for something else, since the agent would make it inaccessible
-/// to other users.
+/// Rejects a directory that is not a state directory and has another purpose. The agent would set
+/// its mode to 0700 and lock out other users.
 fn refuse_other_use(path: &Path) -> Result<(), StartError> {
     let is_state = |path: &Path| path.join("identity.json").exists();
     if is_state(path) {

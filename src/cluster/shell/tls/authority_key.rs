@@ -49,7 +49,7 @@ async fn take(agent: &Context) {
     }
     // Voters that run an earlier quorate version do not mark certificates as member certificates.
     // If this host's certificate lacks the mark, the host now uses the CA's key to issue itself a
-    // new one.
+    // member certificate.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }

@@ -125,7 +125,8 @@ pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> boo
     parsed.is_ok_and(|one| one.valid_dns_names().any(|known| known == name))
 }
 
-/// Whether the certificate contains the name of this host or deployer, and no other name.
+/// Whether the identity name of `host` (a host or a deployer) is the only DNS name in the
+/// certificate.
 pub(super) fn names_only(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().eq([name.as_str()]))

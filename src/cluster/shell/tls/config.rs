@@ -1,4 +1,4 @@
-//! Settings for the TLS library. Only the given authorities are trusted, not those of the system.
+//! Settings for the TLS library. Only the given CAs are trusted, not the system's CAs.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use super::check;
 use super::files::Material;
 
-/// Returns the settings of a client.
+/// Returns the TLS settings for a client.
 pub(super) fn client(material: &Material) -> Result<ClientConfig, String> {
     let roots = check::roots(&check::certificates(material.authority.as_bytes())?)?;
     let builder = ClientConfig::builder_with_provider(check::provider())

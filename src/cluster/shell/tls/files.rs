@@ -13,7 +13,7 @@ use super::check::{self, Fault};
 use crate::cluster::tls::lifetime::Validity;
 use crate::cluster::tls::{Files, Secret, TlsError, Trust};
 
-/// The flags that name a set of files.
+/// The names of the flags for a certificate file, a key file and a CA file.
 #[derive(Clone, Copy)]
 pub(super) struct Flags {
     cert: &'static str,

@@ -39,8 +39,8 @@ impl From<StoreError> for Denied {
     }
 }
 
-/// The sender of a request: the certificates from the TLS handshake, and the address of the
-/// connection.
+/// Identifies the sender of a request by its certificates from the TLS handshake and its source
+/// address.
 #[derive(Clone)]
 pub(super) struct Asker {
     pub(super) shown: Arc<Vec<CertificateDer<'static>>>,
@@ -54,9 +54,9 @@ impl Asker {
         if names::of_deployer(host).is_some() {
             // A deployer's certificate is for clients only, so the server name check below does not
             // work for it. Require instead that the deployer's name is the only name in the
-            // certificate. This excludes host certificates, which always contain further names. The
-            // exclusion matters because a voter that does not reserve deployer names may have
-            // issued this name to a host.
+            // certificate. A voter that does not reserve deployer names may have put this name into
+            // a host's certificate. Such a certificate fails the check, because host certificates
+            // always contain further names.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -126,9 +126,9 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
     Ok(record.map(|record| record.shared).unwrap_or_default())
 }
 
-/// Rejects a certificate request that contains a name or address of another running host. There are
-/// three exceptions. The request may come from that address. The sender's current certificate may
-/// already contain the name. Or an operator may have allowed hosts to share the name.
+/// Rejects a certificate request that contains a name or address of another running host. The name
+/// or address is still allowed in three cases: the request comes from that address, the sender's
+/// current certificate already contains it, or an operator has allowed hosts to share it.
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,

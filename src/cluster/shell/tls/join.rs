@@ -12,7 +12,7 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// Describes the trusted CA in errors.
+/// The text with which error messages refer to the trusted CA.
 const TRUSTED: &str = "the join token";
 /// The pause before the next attempt with all seeds.
 const AGAIN: Duration = Duration::from_millis(250);

@@ -56,8 +56,8 @@ async fn post_within<T: DeserializeOwned>(
 ) -> Result<T, Failed> {
     let deadline = Instant::now() + patience;
     let silent = |why: &str| Failed::Silent(format!("{}: {why}", at.text));
-    // Report a timeout of the connection differently from a timeout of the answer. The first points
-    // to a network that drops packets, the second to a busy host.
+    // Report the two timeouts differently. A connect timeout suggests that the network drops
+    // packets. A response timeout suggests that the host is busy.
     let connected = timeout_at(deadline, TcpStream::connect((at.host.as_str(), at.port))).await;
     let connected = connected.map_err(|_| silent("no connection in time"))?;
     let stream = connected.map_err(|why| silent(&why.to_string()))?;

@@ -43,7 +43,7 @@ const CONNECTIONS_MAX: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after a client could not be accepted, or the port was not available.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How many times to retry recording the use of a token if other hosts use the token at the same
+/// How many times to try to update a token's record if other hosts use the token at the same
 /// moment.
 const TRIES: usize = 8;
 /// The maximum number of rejections that are logged per minute, so that clients cannot flood the

@@ -25,11 +25,12 @@ pub(in crate::cluster::shell) enum TokenUse {
     Deploy,
 }
 
-/// Creates a token that `uses` hosts can use within the given time. `host` and `state` are the name
-/// and the state directory of this host. The agent calls this for `quorate cluster token`.
+/// Creates a join token. `terms` holds its lifetime and the number of hosts that may use it. `host`
+/// and `state` are the name and the state directory of this host. The agent calls this for `quorate
+/// cluster token`.
 ///
 /// # Errors
-/// One sentence: the cluster has no CA, or the store does not answer.
+/// The cluster has no CA, or the store does not answer.
 pub async fn mint(
     store: &dyn Store,
     state: &Path,

@@ -155,9 +155,9 @@ impl Credentials {
         self.key().is_some() && self.material().is_some()
     }
 
-    /// Creates a certificate with which an administrator can use etcdctl as `root`. Keeps an
-    /// existing one that expires together with this host's own certificate. Returns the paths of
-    /// the certificate and its key.
+    /// Creates a certificate with which an administrator can use etcdctl as `root`. Reuses the
+    /// existing `root` certificate if it has the same validity period as this host's certificate.
+    /// Returns the paths of the certificate and its key.
     pub(super) fn save_operator(&self) -> io::Result<[PathBuf; 2]> {
         let files = [self.folder.join(OPERATOR_CERT), self.folder.join(OPERATOR_KEY)];
         let stored = std::fs::read(&files[0]).ok().and_then(|pem| check::certificates(&pem).ok());

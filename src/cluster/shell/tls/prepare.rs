@@ -94,7 +94,8 @@ fn warn_of_end(material: &Material, now: u64) {
     }
 }
 
-/// Loads the certificates that the cluster's CA issued to this host, and prepares the next request.
+/// Loads the certificates that the cluster's CA issued to this host, and prepares the next
+/// certificate request.
 fn of_authority(
     credentials: &mut Credentials,
     flags: &TlsFlags,

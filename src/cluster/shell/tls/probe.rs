@@ -75,7 +75,8 @@ async fn with_tls(seed: &Url, config: ClientConfig, shown: &Shown<'_>) -> Option
     Some(sentence(seed, &error, shown.trusted))
 }
 
-/// Translates the error of a handshake with a seed. `trusted` describes the trusted CAs.
+/// Converts the error of a handshake with a seed to a [`TlsError`]. `trusted` describes the trusted
+/// CAs.
 pub(super) fn sentence(seed: &Url, error: &Error, trusted: &str) -> TlsError {
     let url = seed.text.clone();
     match error {
@@ -99,7 +100,7 @@ pub(super) fn sentence(seed: &Url, error: &Error, trusted: &str) -> TlsError {
     }
 }
 
-/// Translates the alert with which the other side rejects this host.
+/// Converts the TLS alert with which the other side rejects this host to a [`TlsError`].
 fn judge_alert(url: String, alert: AlertDescription, shown: Option<&Material>) -> TlsError {
     let ours = shown.is_some_and(|material| material.own.is_some());
     match alert {
@@ -154,7 +155,8 @@ fn check_nobody() -> Option<ClientConfig> {
     Some(builder.with_root_certificates(nobody).with_no_client_auth())
 }
 
-/// Whether a seed that closed the handshake answers a request without TLS.
+/// Whether the seed answers plain HTTP. Used after the seed has closed the connection during a TLS
+/// handshake.
 async fn speaks_http(seed: &Url) -> bool {
     let asked = async {
         let mut stream = TcpStream::connect((seed.host.as_str(), seed.port)).await?;

@@ -19,7 +19,7 @@ use crate::cluster::tls::lifetime::AUTHORITY;
 use crate::cluster::tls::token::unhex;
 use crate::store::Store;
 
-/// The file in `STATE/tls`.
+/// The file name of the revocation list in `STATE/tls`.
 const FILE: &str = "revoked.crl";
 /// The largest size of a serial number in bytes.
 const SERIAL: usize = 20;

@@ -20,8 +20,8 @@ use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, S
 use crate::cluster::tls::token::digest;
 use crate::store::{Op, Store, Txn};
 
-/// The initial and the maximum pause between checks whether another host has finished its part of a
-/// stage.
+/// The initial and the maximum poll interval while this host waits for another host to finish its
+/// part of a stage.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
 /// Carries out this host's part of each CA replacement until this future is dropped.

@@ -1,4 +1,4 @@
-//! Reads the cluster: its records in the store, and the status of each member.
+//! Reads the state of the cluster: its records in the store, and the status of each member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::store::{Store, StoreError};
 
 pub(super) mod status;
 
-/// The caller sets no time limit of its own, and relies on the timeout of the store client.
+/// No time limit. Only the timeout of the store client applies.
 pub(super) const UNLIMITED: Duration = Duration::MAX;
 
 /// The revision for a watch that needs only new changes.
@@ -83,9 +83,9 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Reads the cluster through our own etcd. Returns `None` if the cluster has no records yet, or if
-/// our etcd does not answer. The caller must read `records` first. That read is linearizable, so
-/// afterwards the member list of the local etcd is up to date.
+/// Reads the state of the cluster through the local etcd. Returns `None` if the cluster has no
+/// records yet, or if our etcd does not answer. The caller must read `records` first. That read is
+/// linearizable, so afterwards the member list of the local etcd is up to date.
 pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -> Option<Topology> {
     records.cluster.as_ref()?;
     let (cluster, members) = agent.rpc.members(&agent.own_url).await?;

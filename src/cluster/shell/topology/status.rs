@@ -179,7 +179,7 @@ async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
         && lists.iter().flatten().all(|member| member.id != own)
 }
 
-/// Client URLs to store for the next start: the store's endpoints, and all known voters.
+/// Client URLs to save for the next start: the current endpoints, and the URLs of all known voters.
 fn worth_remembering(agent: &Context) -> Vec<String> {
     let mut urls = agent.endpoints.urls();
     if let Some(view) = &agent.status.borrow().cluster {

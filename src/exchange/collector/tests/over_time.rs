@@ -100,7 +100,8 @@ fn waiting_rule_applies_endless_changes_after_max() {
             taken.push(found[0].1.clone());
         }
     }
-    // The first change was at 200 ms. `max` is ten times `quiet`.
+    // `max` defaults to ten times `quiet`, which is 3 s. The first change is at 200 ms, so the rule
+    // applies a change at 3200 ms (step 16).
     assert_eq!(taken, ["/0", "/16", "/32"]);
 }
 

@@ -44,7 +44,7 @@ pub struct OwnRecord {
     pub body: Option<String>,
     /// The store revision of the last change.
     pub revision: i64,
-    /// Whether some of its fields are sealed.
+    /// Whether some of the export's fields are sealed.
     pub sealed: bool,
     /// Whether the record was written without etcd authentication. Such a record must be written
     /// again, even if its content is unchanged.
@@ -390,8 +390,8 @@ impl WantedExport {
 }
 
 impl StoredExports {
-    /// Whether a stored record with this lifetime is live (not expired) while the agent uses
-    /// `session`.
+    /// Whether a stored record with this lifetime is still live (not expired). `session` is the
+    /// agent's current session ID.
     fn lives(&self, life: Life, session: &str) -> bool {
         let written = self.publisher.as_ref().map(|publisher| publisher.session.as_str());
         match life {

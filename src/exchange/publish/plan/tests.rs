@@ -35,7 +35,7 @@ struct Model {
     entries: BTreeMap<String, Entry>,
     revision: i64,
     roster: Roster,
-    /// The exports that the collecting host received, without repetitions.
+    /// The collecting host's list of exports after each change of that list.
     seen: Vec<Vec<(String, String)>>,
 }
 

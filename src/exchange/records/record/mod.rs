@@ -21,8 +21,8 @@ use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
 /// The format version of publisher records, presence records and plain export records. A plain
-/// record has no labels, and every host may collect it. Restricted records use a higher version,
-/// which older agents skip. So an older agent cannot overlook a restriction.
+/// record has no labels, and every host may collect it. Records that only certain hosts may collect
+/// use a higher version. Older agents skip such records, so they cannot overlook the restriction.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
@@ -154,13 +154,13 @@ pub(crate) fn fields_of(bytes: &[u8]) -> Option<Fields> {
     }
 }
 
-/// Encodes a record of this kind.
+/// Encodes a record for an export of this resource kind.
 pub fn encode(kind: &str, record: &Record) -> Vec<u8> {
     written(kind, record, None)
 }
 
-/// Encodes a record of this kind with its fields in a body. Returns the record, a reference to the
-/// body, and the body.
+/// Like [`encode`], but stores the fields in a separate body. Returns the encoded record, the
+/// [`Body`] that describes the body, and the body's bytes.
 pub fn encode_apart(kind: &str, record: &Record) -> (Vec<u8>, Body, Vec<u8>) {
     let bytes = json(&wire_fields(&record.fields));
     let body = Body { digest: sha256(&bytes), size: bytes.len() };
@@ -200,8 +200,8 @@ fn written_at(session: &str) -> Option<u64> {
     session.rsplit_once('@')?.1.parse().ok()
 }
 
-/// Decodes a record of this kind. If the record is invalid, the `content` of the result gives the
-/// reason.
+/// Decodes the record of an export of this resource kind. If the record is invalid, the `content`
+/// of the result gives the reason.
 pub fn decode(kind: &str, bytes: &[u8]) -> Decoded {
     if bytes.len() > RECORD_BYTES_MAX {
         let (bytes, most) = (bytes.len(), RECORD_BYTES_MAX);
@@ -586,13 +586,13 @@ pub fn sealed_to(hosts: usize) -> String {
 /// of them.
 const PATTERNS_MAX: usize = 64;
 
-/// The hosts that may collect a record, as stored.
+/// The stored form of the selector for the hosts that may collect a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub(crate) enum To {
     /// Hosts whose name matches one of these patterns.
     Names(Vec<String>),
-    /// Hosts whose labels all match.
+    /// Hosts whose labels meet all of these conditions.
     Labels(BTreeMap<String, Label>),
 }
 
@@ -626,7 +626,7 @@ pub(crate) fn to_wire(to: &HostSelector) -> To {
     }
 }
 
-/// The label tests of a selector as JSON. `None` if the selector names its hosts.
+/// The label conditions of a selector, as JSON. `None` if it selects hosts by name.
 pub(crate) fn labels_to_json(to: &HostSelector) -> Option<Json> {
     let To::Labels(labels) = to_wire(to) else { return None };
     serde_json::to_value(labels).ok()

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A resource that must stay below `srv`. In the test directory, `web1` is a link to `out`.
+/// A test setup in which resources must stay below `srv`. The link `srv/web1` points to `out`,
+/// outside `srv`.
 struct Fenced {
     scene: Scene,
     out: PathBuf,

@@ -288,7 +288,7 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     assert_eq!(scene.go("v", &version).await, Ok(Outcome::Unchanged), "it converges");
     fs::write(scene.path("v"), "").unwrap();
     changed(scene.go("v", &version).await);
-    // The system always reports the size of one memory page for this file.
+    // The reported size of this file is always one memory page, whatever it contains.
     let page = Path::new("/sys/kernel/mm/transparent_hugepage/enabled");
     if page.exists() {
         let error = scene.go("s", &[("source", page.to_str().unwrap())]).await.unwrap_err();

@@ -91,7 +91,7 @@ fn resources_that_come_and_go_are_read_alone() {
         ("  - name: two\n", "  - name: between\n  - name: two\n", Some(false)),
         ("    - path: /tmp/a\n      name: a\n      content: 'x'\n", "", Some(false)),
         ("name: b", "name: d", Some(false)),
-        // The edge then refers to a missing resource.
+        // This edit removes a resource that an edge refers to.
         ("  - name: one\n    comment: first\n", "", None),
         ("name: b", "name: a", None),
     ];

@@ -129,8 +129,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how long a deploy's file writes take, because the baseline script writes no files.
-/// Replaces the files of all hosts with one thread per processor, without agents or etcd.
+/// Measures the time to write the files of a deploy, which the baseline script omits. Uses one
+/// thread per processor to replace the files of all hosts, without agents or etcd.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
     let replace = |first: usize| -> std::io::Result<()> {

@@ -33,7 +33,7 @@ enum Fault {
     Leave,
     Stop,
     Freeze,
-    /// Kills the etcd of the observed host, so that its agent must restart etcd.
+    /// Kills the etcd of the first host, so that its agent must restart etcd.
     KillEtcd,
 }
 

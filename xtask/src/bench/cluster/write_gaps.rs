@@ -11,7 +11,7 @@ use crate::processes::gateway::Gateway;
 pub(super) const TRY: Duration = Duration::from_millis(200);
 /// Time between two writes.
 const EVERY: Duration = Duration::from_millis(5);
-/// Without a write for this long, the measurement fails.
+/// The measurement fails if no write succeeds for this long.
 const LOST: Duration = Duration::from_secs(30);
 
 /// Runs `work` while a client writes. The client uses the same host as long as that host answers.

@@ -1,5 +1,5 @@
-//! Measures the time from an edit in one container to the applied file in another. The baseline is
-//! one client that writes to the nodes' etcd and another client that watches it.
+//! Measures how soon an exported file that is edited in one container appears in another container.
+//! The baseline is one client that writes to the nodes' etcd and another client that watches it.
 //!
 //! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
 //! command in a node takes longer than the operation being measured. This needs a local container

@@ -132,7 +132,7 @@ impl Client {
         Ok(moments)
     }
 
-    /// Reads all keys with a prefix in pages; returns how many there are.
+    /// Reads all keys below `prefix`, one page at a time. Returns the number of keys.
     pub(super) fn read(&self, prefix: &str, page: usize) -> anyhow::Result<usize> {
         let (mut body, mut count) = (range(prefix), 0);
         body["limit"] = json!(page);

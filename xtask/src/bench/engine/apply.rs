@@ -16,8 +16,8 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// The numbers of files in two runs under `strace`. The difference between their system call counts
-/// gives the calls per file.
+/// The file counts of two runs under `strace`. The difference between the two runs gives the system
+/// calls per file.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);

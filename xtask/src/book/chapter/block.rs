@@ -143,9 +143,11 @@ impl Capture {
 pub(crate) enum Mode {
     /// The block waits until its commands end.
     Run,
-    /// The command keeps running under this name. The expected lines are its first output.
+    /// Starts a background command with this name. The expected lines must match the start of its
+    /// output.
     Start(String),
-    /// Sends a signal to the named command and shows all output since the block that started it.
+    /// Sends a signal to a background command, and shows the output that its starting block did not
+    /// show.
     Stop {
         /// The name that `bg=` gave to the background command.
         name: String,

@@ -72,8 +72,8 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // Reject a flag without its command. After a rename, another command might still have
-            // the old flag, and the check would miss the outdated text.
+            // Reject a flag whose command is not on the page. Otherwise, the check would miss a
+            // renamed flag if another command still has a flag with the old name.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"

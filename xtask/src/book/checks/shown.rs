@@ -219,7 +219,7 @@ mod tests {
     /// A chapter with its record, its files and its page.
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
-    /// Every page of the book before mdBook builds it. mdBook does not change the HTML in it.
+    /// Every page of the book as it is passed to mdBook, which leaves the embedded HTML unchanged.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");

@@ -98,7 +98,7 @@ impl Verbs {
         let value = |flag: &str| options.valued.contains(&(state, flag));
         self.flags = flags.map(|flag| ((*flag).to_owned(), value(flag))).collect();
         self.flags.insert(HELP.to_owned(), false);
-        // `help` has a subcommand `help` at every depth, so the depth is limited.
+        // Limit the depth, because `help` has a subcommand `help` at every depth.
         if depth > 4 {
             return;
         }

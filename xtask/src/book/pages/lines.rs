@@ -26,7 +26,8 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
-        // Table rows scroll sideways. Only a long row that ends in a sentence wraps.
+        // Table rows scroll sideways. A row wraps only if it is long and its last cell is a
+        // sentence.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
             html.push_str(&format!("{}\n", inline(&line)));

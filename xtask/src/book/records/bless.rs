@@ -130,8 +130,8 @@ pub(crate) fn record(
     ChapterRecord { blocks, chapter, fences, files, schema: SCHEMA }
 }
 
-/// The digests of the code blocks to store in the record. A new or edited block that must run is
-/// left out until it has run, so it is still reported as a difference.
+/// The digests of the code blocks to store in the record. A runnable block that is new or edited is
+/// left out until it has run. Until then, it is reported as a difference.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {

@@ -190,8 +190,8 @@ fn accept_chapter(chapter: &Chapter) -> String {
 }
 
 /// Reports code blocks that were added, edited or removed since the recording. Skips lines for
-/// which `reported` already has a difference. No other check notices an edit to a hidden block, to
-/// the destination of a file, or to a block that is only displayed.
+/// which `reported` already has a difference. This is the only check that notices edits to hidden
+/// blocks, display-only blocks and the destinations of files.
 fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<Drift> {
     let then: Vec<&str> = record.fences.iter().map(String::as_str).collect();
     let now: Vec<&str> = chapter.fences.iter().map(|fence| fence.digest.as_str()).collect();

@@ -1,7 +1,8 @@
 //! The recorded output of each block, checked in as `book/verified/CHAPTER.json`.
 //!
-//! A record holds no date, host, duration or digest of a program, since those change with each run.
-//! Keep the fields below in alphabetical order, because they determine the order of the JSON keys.
+//! A record holds no dates, hosts, durations or program digests, because those change with each
+//! run. Keep the fields below in alphabetical order, because they determine the order of the JSON
+//! keys.
 
 pub(crate) mod bless;
 pub(crate) mod cache;

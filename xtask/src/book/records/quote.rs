@@ -10,7 +10,7 @@ pub(crate) struct Frame<'a> {
     pub(crate) commands: bool,
 }
 
-/// Converts a printed line to a pattern.
+/// Converts an output line to a pattern that matches it literally.
 pub(crate) fn printed(line: &str) -> String {
     if line == "..." {
         return "{{re: [.]}}..".to_owned();

@@ -1,5 +1,5 @@
-//! Finds the files of this machine that a chapter's commands use. If one of them changes, the
-//! chapter has to run again.
+//! Finds the local files that a chapter's commands use. If one of them changes, the chapter has to
+//! run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -143,8 +143,8 @@ impl Stage for Real {
     }
 }
 
-/// Rewrites text as if the cluster had the default name. Commands for that cluster need no
-/// `--name`.
+/// Replaces the cluster name `own` with the default name. Also removes the `--name` flag, which the
+/// default name does not need.
 fn as_usual(text: &str, own: &str) -> String {
     let text = text.replace(&format!(" --name {own}"), "");
     text.replace(own, BOOK_NAME)

@@ -2,9 +2,9 @@
 //! chapter.
 //!
 //! After an edit, the chapter runs from the first changed block. This needs a cluster that has run
-//! only the earlier blocks. The author usually edits the same block again. After each run, the
-//! server therefore creates a new cluster and runs the earlier blocks on it in advance. Output that
-//! matches the chapter is recorded and shown. A difference is reported on the terminal.
+//! only the earlier blocks. The server prepares such a cluster after each run, because the author
+//! usually edits the same block again. Output that matches the chapter is recorded and shown. A
+//! difference is reported on the terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -257,8 +257,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // After a signal, the nodes are being removed. Stop here in that case, so that their output
-        // is not recorded.
+        // If a signal has arrived, the nodes are being removed. Stop here, so that their output is
+        // not recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }

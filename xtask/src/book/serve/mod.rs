@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The server closes a connection that sends nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The longest time between two messages to an open page.
+/// The longest time between two event-stream messages to a browser tab.
 const SILENCE: Duration = Duration::from_secs(5);
 /// Longest first line of a request. Browsers send far less.
 const MAX_LINE: u64 = 8 * 1024;
@@ -75,7 +75,7 @@ pub(crate) fn run(listener: &TcpListener, folder: &Path, news: &News) {
             }
             open.fetch_add(1, Ordering::SeqCst);
             scope.spawn(move || {
-                // If one reader closes the connection early, the server continues.
+                // If a browser closes the connection early, the server continues.
                 if let Err(error) = stream.and_then(|stream| answer(&stream, folder, news)) {
                     eprintln!("warning: {error}");
                 }

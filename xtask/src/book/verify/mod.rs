@@ -490,8 +490,8 @@ pub(crate) fn bless(
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// Writes the new output of one chapter. `files` are its files from before the run. Returns whether
-/// all of the output could be accepted.
+/// Writes the new output of one chapter. `files` are the files that the chapter shows or uploads,
+/// as read before the run. Returns whether all of the output could be accepted.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,

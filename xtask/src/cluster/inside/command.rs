@@ -86,7 +86,7 @@ fn envelope(command: Vec<String>, timeout: Duration) -> Vec<String> {
     argv
 }
 
-/// Ends all commands that this process runs in a node.
+/// Kills all commands that this process has started in a node.
 pub(crate) async fn end(engine: &Engine, id: &str) -> Answer<()> {
     let ours = format!("{MARK}={}[.]", std::process::id());
     engine.exec(id, sweep(&ours)).await.map(|_| ())

@@ -27,8 +27,8 @@ const TRIED: usize = 3;
 /// with the nodes in `to`.
 ///
 /// # Errors
-/// The cluster or a node does not exist. The fault is undone if this kernel does not support it or
-/// if its measured effect differs from the request.
+/// Fails if the cluster or a node does not exist. Also fails, and undoes the fault, if the kernel
+/// does not support the fault or the measured effect differs from the request.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -164,7 +164,7 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // List the containers again, because helpers that were started a moment ago must be removed
+        // List the containers again, so that timer containers that were just started are removed
         // too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {

@@ -1,7 +1,7 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: cuts the network between nodes.
 //!
-//! A cut blocks the packets from one node to another by means of a route. A node loses its routes
-//! at each start. Each cut is therefore recorded before it is applied, so that it can be restored
+//! A cut is a route that blocks the packets from one node to another. A node loses its routes at
+//! each start. Each cut is therefore recorded before it is applied, so that it can be restored
 //! after a restart. The command reports a cut only after a probe has confirmed it.
 
 use std::collections::BTreeSet;
@@ -45,7 +45,8 @@ impl CutOptions {
     }
 }
 
-/// The current objects and addresses of a cluster, as needed to create and remove network faults.
+/// A cluster's current containers, networks, volumes and addresses. Used to create and remove
+/// network faults.
 pub(crate) struct Scene<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) cluster: &'a str,
@@ -121,7 +122,8 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// Changes the routes of these nodes to match the wanted cuts. Skips nodes without a network.
+    /// Changes the routes of these nodes to match the wanted cuts. Skips nodes that are neither
+    /// running nor paused.
     pub(crate) async fn apply(
         &self,
         nodes: &BTreeSet<u8>,
@@ -144,7 +146,7 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // List the containers again, because helpers that were started a moment ago must be removed
+        // List the containers again, so that timer containers that were just started are removed
         // too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
@@ -231,8 +233,8 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// The cluster or a node does not exist, a side is empty, or a node is on both sides. The cut is
-/// undone if it is not possible here or has no effect.
+/// The cluster or a node does not exist, a side is empty, or a node is on both sides. Also fails,
+/// and undoes the cut, if this machine does not support the cut or the cut has no effect.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,

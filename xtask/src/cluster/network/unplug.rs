@@ -50,8 +50,8 @@ pub(crate) async fn startable(
 }
 
 impl Scene<'_> {
-    /// Disconnects the nodes on the first side of each cut, and checks that they can reach no other
-    /// node.
+    /// Disconnects the nodes in the first group of each pair in `sides`, and checks that they can
+    /// reach no other node.
     pub(crate) async fn unplug(
         &self,
         pairs: &[(u8, u8)],
@@ -74,7 +74,7 @@ impl Scene<'_> {
         };
         let nodes = cuts::alone(pairs, sides, &self.numbers())?;
         let (held, _) = self.cuts();
-        // Nodes that were unplugged before keep their old record.
+        // If a node is already unplugged, keep the existing record of its cut.
         let there = |node: &u8| held.iter().any(|cut| (cut.node, cut.peer) == (*node, *node));
         let new: BTreeSet<Cut> =
             nodes.iter().filter(|node| !there(node)).map(|node| cut((*node, *node))).collect();
@@ -141,8 +141,8 @@ impl Scene<'_> {
             if let Some(node) = self.node(cut.node)
                 && !self.engine.plugged(&node.id).await?
             {
-                // The engine cannot assign the address while the node has routes for cuts, so
-                // remove those routes first.
+                // The engine cannot assign the address while the node has routes that block its
+                // peers, so remove those routes first.
                 self.apply(&BTreeSet::from([cut.node]), &BTreeSet::new()).await?;
                 let end = (self.place.address(cut.node), host.clone());
                 self.engine.plug_in(&node.id, self.network(), end).await?;

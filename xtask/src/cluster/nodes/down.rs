@@ -146,7 +146,7 @@ fn whole(left: &[String]) -> anyhow::Result<ExitCode> {
     Err(Exit::error(Exit::PARTIAL, text))
 }
 
-/// `cluster gc`: removes old images, and the clusters that killed commands left behind.
+/// `cluster gc`: removes old images, and clusters that were left behind when a command was killed.
 pub(crate) async fn collect(
     engines: &[Engine],
     older_than: std::time::Duration,

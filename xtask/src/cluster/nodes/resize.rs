@@ -141,7 +141,7 @@ pub(crate) async fn add(
     };
     up::add(engine, &wanted, &manner, &numbers, (stop, ui)).await?;
     hosts.iter().for_each(|host| ui.line("added", host));
-    // Ask a node that existed before, because the agents of new nodes may not answer yet.
+    // Ask one of the old nodes, because the agents of new nodes may not answer yet.
     let nodes = ours.nodes();
     let asked = nodes.iter().find(|(_, container)| container.state == State::Running);
     if let (Some(size), Some((host, _))) = (size, asked) {
@@ -151,8 +151,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes the desired size that is needed to make `added` new nodes voters. `None` if the current
-/// desired size is already large enough.
+/// Computes the desired number of voters so that the `added` new nodes become voters too. `None` if
+/// the current setting is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster
@@ -248,7 +248,7 @@ pub(crate) async fn remove(
             leave(engine, cluster, host, container).await?;
         }
         drop(lock);
-        // End the cuts between this node and others before its address is released.
+        // Heal the network partitions that involve this node before its address is released.
         partition::heal(engine, cluster, std::slice::from_ref(host), &Ui::new(true, true)).await?;
         engine.remove_container(&container.id).await?;
         engine.remove_volume(&names::state(cluster, host)).await?;

@@ -440,7 +440,7 @@ impl<'a> Run<'a> {
     }
 
     /// Writes the log of each node into a file of the folder. Skips logs that cannot be read or
-    /// written, because the user needs to see the original error.
+    /// written, so that such an error does not hide why `up` failed.
     async fn keep_logs(&self, folder: &Path) {
         let Ok(ours) = find::cluster(self.engine, &self.wanted.cluster).await else { return };
         if std::fs::create_dir_all(folder).is_err() {

@@ -253,8 +253,7 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
 const LINKS: &str = "RUN busybox --install -s /bin";
 
 /// Checks the Dockerfile without building it: its sources must exist, its labels must match our
-/// image, and it must create the busybox links. The Dockerfile is for people who have access to a
-/// registry.
+/// image, and it must create the busybox links. Building it would need access to a registry.
 fn lint(path: &PathBuf) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(path)
         .map_err(|e| Exit::error(Exit::FAILED, format!("{}: {e}", shown(path))))?;

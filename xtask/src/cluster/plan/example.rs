@@ -1,4 +1,4 @@
-//! The cluster that a folder of `examples/` needs, with its initial files.
+//! Describes the cluster and the initial files that an example in `examples/` needs.
 
 use super::objects::Agent;
 

@@ -1,4 +1,5 @@
-//! The labels on containers, networks and volumes. The toolkit records a cluster nowhere else.
+//! The labels on containers, networks and volumes. These labels are the toolkit's only record of a
+//! cluster.
 
 use crate::engine::Labels;
 
@@ -15,7 +16,7 @@ pub(crate) const ROLE: &str = "dev.quorate.role";
 pub(crate) const SPEC: &str = "dev.quorate.spec";
 /// The digest of an image's inputs. The image and the nodes that run it have this label.
 pub(crate) use crate::image::IMAGE_KEY;
-/// The process that created the object, as [`Owner`] writes it.
+/// The process that created the object, in the format of [`Owner::to_label`].
 pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// Whether the cluster belongs to a user (`keep`) or is temporary (`book`); see [`Lease`].
 pub(crate) const LEASE: &str = "dev.quorate.lease";

@@ -33,9 +33,9 @@ const BURST: u32 = 16 * 1024;
 /// Maximum length of a rate-limited queue in bytes, enough for several seconds of traffic. A full
 /// queue drops packets.
 const HELD: u32 = 1_000_000;
-/// Number of probes for loss. With 10 % loss, about 20 of them fail.
+/// Number of probe packets that measure packet loss. With 10 % loss, about 20 of them are lost.
 const LOSS_PROBES: u32 = 200;
-/// Number of probes for delay.
+/// Number of probe packets that measure a delay.
 const DELAY_PROBES: u32 = 11;
 /// Approximate duration of the probe that measures a rate limit, in milliseconds.
 const RATE_PROBE_MS: u32 = 300;
@@ -219,8 +219,8 @@ pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     lines.join("; ")
 }
 
-/// The command for a rate-limited queue. If the limit applies only to some peers, a parent queue
-/// classifies packets by destination. Packets to all other addresses leave at full speed.
+/// The command that creates a rate-limited queue. If the limit applies only to some peers, a parent
+/// queue classifies packets by destination. Packets to all other addresses leave at full speed.
 fn rate(kbit: u32, peers: &[u8], place: &Place) -> String {
     let slow = format!("tbf rate {kbit}kbit burst {BURST} limit {HELD}");
     if peers.is_empty() {
@@ -266,7 +266,7 @@ pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
     ))
 }
 
-/// The command for a filter table that drops this percentage of the packets arriving from other
+/// The command that creates an nftables table to drop `percent` percent of the packets from other
 /// nodes. Packets from outside the cluster are not affected.
 fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     // nftables rejects a probability of 100 %, so omit the random condition in that case.
@@ -302,8 +302,8 @@ pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<S
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// The script that measures a fault with probes to this address. A helper container runs it in the
-/// node's network.
+/// The script that measures a fault by sending probes to this address. A helper container runs it
+/// in the node's network.
 pub(crate) fn probe(kind: Kind, address: &str) -> String {
     match kind {
         Kind::Loss(_) => format!("ping -c {LOSS_PROBES} -i 0.005 -W 1 -q {address}"),

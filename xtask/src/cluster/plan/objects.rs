@@ -21,7 +21,8 @@ pub(crate) enum Agent {
     Running,
     /// Like `Running`, but without TLS.
     Insecure,
-    /// `quorate run ... empty` with TLS. It has no graph file and follows deploys.
+    /// `quorate run ... empty` with TLS. The agent has no graph file and applies the graphs from
+    /// `quorate deploy`.
     Empty,
     /// No agent runs. The node sleeps until a user starts an agent.
     Manual,
@@ -91,8 +92,8 @@ impl Wanted {
         digest(&(self.internal, self.lease.as_str()))
     }
 
-    /// The n-th node. `seeds` are the addresses of nodes in the cluster that it joins. Without
-    /// seeds, it creates a cluster.
+    /// The n-th node. The node joins the cluster through the addresses in `seeds`. Without seeds,
+    /// it creates a cluster.
     pub(crate) fn node(
         &self,
         number: u8,
@@ -123,9 +124,9 @@ impl Wanted {
         }
     }
 
-    /// The digest of a node's settings, for its label. It does not include the seeds, because a
-    /// recreated node joins through the nodes that exist then. It does not include the image
-    /// either, which has its own label.
+    /// The digest of a node's settings, for its label. It does not include the seeds, because they
+    /// can differ when the node is recreated. It also leaves out the image, which has its own
+    /// label.
     pub(crate) fn node_digest(&self, number: u8, place: &Place) -> String {
         let base = digest(&(
             self.command(number, place, &[]),

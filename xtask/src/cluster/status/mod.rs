@@ -52,7 +52,7 @@ pub(crate) enum Goal {
 }
 
 impl Goal {
-    /// Whether the goal can no longer be reached if this node exits.
+    /// Whether this node must keep running for the goal to be reached.
     pub(crate) fn needs(&self, host: &str) -> bool {
         match self {
             Goal::All => true,
@@ -135,10 +135,10 @@ impl View {
         self.nodes.iter().filter(behind).map(|node| node.node.as_str()).collect()
     }
 
-    /// The number of voters that the cluster will reach. Agents keep it odd, because an even number
-    /// does not improve the failure tolerance. If the desired size is even, one member therefore
-    /// stays a learner. The number of voters can still become even when members leave, because
-    /// agents do not demote a voter in that case.
+    /// The number of voters that the cluster will reach. Agents keep this number odd, because an
+    /// even number does not improve the failure tolerance. If the desired size is even, one member
+    /// therefore stays a learner. The number of voters can still become even when members leave,
+    /// because agents do not demote a voter in that case.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -162,8 +162,8 @@ impl View {
         usize::try_from(said).ok()
     }
 
-    /// The node whose status is used for the cluster: the leader, or the first node that knows a
-    /// leader.
+    /// The node whose agent provides the status of the whole cluster: the leader, or the first node
+    /// that knows a leader.
     fn asked(&self) -> Option<&Node> {
         let leads = self.nodes.iter().find(|node| node.leader() == Some(node.node.as_str()));
         leads.or_else(|| self.nodes.iter().find(|node| node.leader().is_some()))
@@ -234,7 +234,7 @@ impl View {
         }
     }
 
-    /// The table of `up` and `status`.
+    /// The table that `up` and `status` print.
     pub(crate) fn table(&self) -> Vec<Vec<String>> {
         let head = ["NAME", "ROLE", "STATE", "ADDRESS", "CLIENT", "FAULTS"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
@@ -266,7 +266,7 @@ impl View {
         all.filter(|peer| cuts::parts(number, *peer, &self.cuts)).map(names::node).collect()
     }
 
-    /// The network faults of a node other than cuts, as JSON.
+    /// A node's packet loss, delay and rate limit, as JSON.
     fn faults_json(&self, node: &Node) -> Vec<Value> {
         let own = |wear: &&Wear| names::number(&node.node) == Some(wear.node);
         self.wears.iter().filter(own).map(|wear| wear.json("in force")).collect()

@@ -96,8 +96,8 @@ fn ends(key: KeyEvent) -> bool {
     }
 }
 
-/// Reads keys and size changes in a thread that is never joined, because reading from a terminal
-/// cannot be cancelled.
+/// Reads key presses and terminal resize events in a thread. The thread is never joined, because
+/// reading from a terminal cannot be cancelled.
 fn keyboard() -> mpsc::Receiver<Event> {
     let (sender, keys) = mpsc::channel(KEYS);
     std::thread::spawn(move || {

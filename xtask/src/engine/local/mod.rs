@@ -3,9 +3,9 @@
 //! Containers, networks, volumes and images are files below one folder. They have the same names
 //! and labels as in a real engine, so that the toolkit's commands work the same way with both
 //! engines. Each node has a folder as its disk. The agent's state and configuration directories are
-//! redirected into that folder. Any other absolute path in a command is a path of this machine.
-//! Nodes have no network of their own, so network faults are not possible. Memory and processor
-//! time cannot be limited.
+//! redirected into that folder. Any other absolute path in a command refers to this machine's real
+//! file system. Nodes have no network of their own, so network faults are not possible. Memory and
+//! processor time cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -34,7 +34,7 @@ pub(crate) use supervise::supervise;
 
 /// The environment variable that overrides the folder of all local clusters. Tests use it.
 const ROOT: &str = "QUORATE_LOCAL";
-/// The port of each agent's etcd. No other program may use it at a node's address.
+/// The port of each agent's etcd. It must be free on each node's address.
 const ETCD_PORT: u16 = 2379;
 /// Maximum length of a socket's path, without the final zero byte. The kernel sets this limit.
 const LONGEST_SOCKET: usize = 107;

@@ -85,7 +85,8 @@ fn start(node: &Node) -> anyhow::Result<Child> {
     Ok(command.spawn()?)
 }
 
-/// Removes the user's variables for quorate and etcd, which are not meant for the nodes.
+/// Removes the user's quorate and etcd environment variables, so that the nodes do not inherit
+/// them.
 pub(super) fn scrub(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let foreign = name

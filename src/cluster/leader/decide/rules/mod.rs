@@ -118,8 +118,9 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
     if learner.stable { promote_if_possible(seen) } else { None }
 }
 
-/// Rule 6: in a cluster of two hosts, the second host becomes a learner. If the cluster already has
-/// its desired size, a learner becomes a spare again, unless it is about to replace a voter.
+/// Rule 6: in a cluster of two hosts, the second host becomes a learner. The rule also removes a
+/// learner if the cluster already has its desired size, unless the learner is about to replace a
+/// voter. Its host becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {

@@ -282,8 +282,8 @@ fn check_gain(seen: &DecisionInput, id: u64) {
     }
 }
 
-/// Checks that a shrinking cluster keeps the only voter of a zone, as long as a voter from another
-/// zone can be removed instead.
+/// Checks that a shrinking cluster does not remove a zone's last voter if it can remove a voter
+/// from another zone instead.
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;
@@ -473,8 +473,8 @@ fn common_clusters_get_the_designed_action() {
     let removes = |action: Option<Action>, member: u64| {
         assert!(matches!(action, Some(Action::Remove { id, .. }) if id == member), "{action:?}");
     };
-    // One dead voter of three stays if there is no spare: its removal would gain nothing, and it
-    // may return.
+    // If one of three voters is dead and there is no spare, the dead voter stays. Its removal would
+    // gain nothing, and it may return.
     assert_eq!(first(&[up(), up(), dead], wants(3)), None);
     // Dead voters are removed if two of five voters are dead, or if one of four is dead.
     removes(first(&[up(), up(), up(), dead, dead], wants(5)), 4);

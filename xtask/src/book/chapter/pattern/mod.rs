@@ -172,9 +172,9 @@ impl Pattern {
         merge_gaps(ops)
     }
 
-    /// The cheapest alignment from expected line `at` and actual line `line` to the end. Each line
-    /// that `...` matches has a small cost. Otherwise, `...` would hide a changed line that should
-    /// be reported as a replacement.
+    /// The cheapest way to align the remaining lines, starting at expected line `at` and actual
+    /// line `line`. Each line that `...` matches has a small cost. Otherwise, `...` would hide a
+    /// changed line that should be reported as a replacement.
     fn cheapest(
         &self,
         cost: &[Vec<u32>],

@@ -169,7 +169,7 @@ pub(crate) fn between(one: &[u8], other: &[u8], one_way: bool) -> anyhow::Result
 /// separated nodes is listed once.
 ///
 /// # Errors
-/// There are fewer than four nodes. All of them would be neighbours.
+/// There are fewer than four nodes. In such a small ring, all nodes are neighbours.
 pub(crate) fn ring(nodes: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     if nodes.len() < 4 {
         let text = "a ring partition needs at least 4 nodes: with fewer, all nodes are neighbours";
@@ -185,10 +185,11 @@ pub(crate) fn ring(nodes: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     Ok(sides.filter(|(_, far)| !far.is_empty()).collect())
 }
 
-/// The two halves of a bridge. They cannot reach each other, but `over` reaches both.
+/// Splits all nodes except `over` into two groups for a bridge partition. The groups cannot reach
+/// each other, but the node `over` reaches both.
 ///
 /// # Errors
-/// There are fewer than two other nodes.
+/// There are fewer than two nodes besides `over`.
 pub(crate) fn bridge(over: u8, nodes: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
     let others: Vec<u8> = nodes.iter().copied().filter(|node| *node != over).collect();
     if others.len() < 2 {
