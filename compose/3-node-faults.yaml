@@ -1,7 +1,7 @@
 # Written by `cargo xtask cluster compose` 0.1.0, spec 07c3dfcdde15. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker-compose -f 3-node-faults.yaml up -d
-# Nodes may change their network. To drop packets from h3 to h1 until h3 stops:
+# Nodes are allowed to change their network settings. To drop packets from h3 to h1 until h3 stops:
 # docker-compose -f 3-node-faults.yaml exec h3 ip route add 10.91.252.11/32 dev lo
 version: '2.4'
 

@@ -403,9 +403,9 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
     let id = format!("file[e{n:03}]");
     match (ROLES[n % 4], n.is_multiple_of(5)) {
         ("web", _) | ("cache", true) => ("claimed", id, "]"),
-        ("db", _) => ("held", format!("XC04 {id} from h1: /x/f{n} leads outside "), ", rule dbs"),
+        ("db", _) => ("held", format!("XC04 {id} from h1: /x/f{n} leads outside "), " (rule dbs)"),
         ("", true) => {
-            ("held", format!("XC05 {id} from h1: labels.role is undefined"), ", rule tens")
+            ("held", format!("XC05 {id} from h1: labels.role is undefined"), " (rule tens)")
         }
         _ => ("unmatched", "nearest rule webs failed at labels.role".to_owned(), "role"),
     }

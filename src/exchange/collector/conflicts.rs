@@ -125,8 +125,8 @@ fn suffix(group: &[Candidate]) -> String {
     let rules: Vec<&str> = rules.into_iter().collect();
     match rules[..] {
         [] => String::new(),
-        [one] => format!(", {}", label(one)),
-        _ => format!(", rules {}", rules.join(", ")),
+        [one] => format!(" ({})", label(one)),
+        _ => format!(" (rules {})", rules.join(", ")),
     }
 }
 

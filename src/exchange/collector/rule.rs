@@ -86,7 +86,7 @@ impl CompiledRule {
 
     /// The text that names this rule at the end of a message.
     pub(super) fn suffix(&self) -> String {
-        format!(", {}", self.declared.label())
+        format!(" ({})", self.declared.label())
     }
 
     /// Checks that the resource's path is inside the directory of the rule. `given` holds the

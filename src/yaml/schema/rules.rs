@@ -161,10 +161,12 @@ fn rule_key(key: &str) -> Value {
                     and `line`), `remove`, `setid`, `local-source` or `unauthenticated`"})
         }
         "conflict" => {
+            let hosts =
+                |_| reference("texts", "the hosts whose exports win, highest priority first");
             json!({"description": "which export to use when hosts export different values; \
                 default: `hold`, which uses none of them",
             "anyOf": [{"enum": ["hold", "newest", null]},
-                object(&["prefer"], |_| reference("texts", "the hosts whose exports win, highest priority first"), &["prefer"])]})
+                object(&["prefer"], hosts, &["prefer"])]})
         }
         "gone" => json!({"enum": ["forget", "freeze", "remove", null],
             "description": "what to do with a resource whose export was withdrawn; default: \
@@ -172,7 +174,8 @@ fn rule_key(key: &str) -> Value {
         "expect" => {
             let one = |key: &str| match key {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",
-                    "description": "the largest allowed sudden drop in the number of exports, such as `50%`"}),
+                    "description": "the largest allowed sudden drop in the number of exports, \
+                        such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
                     "description": "how long to keep the previous exports after a drop larger \
                          than `max_drop`; default: `10m`"}),

@@ -14,7 +14,7 @@ fn content(found: &Collection) -> Vec<&str> {
 }
 
 const WANTED: &str =
-    "XC01 file[motd]: the exports from web1, web2 differ in content; no change applied, rule motd";
+    "XC01 file[motd]: the exports from web1, web2 differ in content; no change applied (rule motd)";
 
 #[test]
 fn equal_exports_become_one_resource() {
@@ -68,7 +68,7 @@ fn local_resource_wins_over_export() {
         with_local("{name: motd, path: /etc/motd, content: local}", vec![motd("web1", "1", 1)]);
     assert_eq!(
         found.messages,
-        ["XC02 file[motd]: the local resource overrides the export from web1, rule r"]
+        ["XC02 file[motd]: the local resource overrides the export from web1 (rule r)"]
     );
     assert!(found.resources.is_empty());
     let same =
@@ -103,8 +103,8 @@ fn unknown_record_holds_only_itself() {
     ];
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
-        "XC07 file[a] from web1: unknown field colour; not applied, rule r",
-        "XC12 file[n] from web1: cannot read record version 9; ignored, rule r",
+        "XC07 file[a] from web1: unknown field colour; not applied (rule r)",
+        "XC12 file[n] from web1: cannot read record version 9; ignored (rule r)",
         "XC12 warp[w] from web1: unknown kind; ignored",
     ];
     assert_eq!(found.messages, wanted);

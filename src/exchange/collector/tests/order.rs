@@ -170,7 +170,7 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up]: \"../etc\" is not a single file or directory name; not applied, rule r"]
+        ["XC04 file[up]: \"../etc\" is not a single file or directory name; not applied (rule r)"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();
@@ -242,7 +242,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
     let template = "{% for e in exports %}{{ e.labels.role }}{% endfor %}";
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
-            "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied, rule r",
+            "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied (rule r)",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
@@ -251,7 +251,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
 
 #[test]
 fn gather_error_blames_no_export_for_a_label_of_this_host() {
-    let wanted = "XC05 file[up]: me.labels.dc is undefined; not applied, rule r";
+    let wanted = "XC05 file[up]: me.labels.dc is undefined; not applied (rule r)";
     assert_eq!(messages_of_gather("{{ me.labels.dc }}", &[]), [wanted]);
     let in_loop = "{% for e in exports %}{{ me.labels.dc }}{% endfor %}";
     assert_eq!(messages_of_gather(in_loop, &[]), [wanted]);

@@ -81,13 +81,13 @@ fn powerful_kind_needs_authenticated_exporter() {
     let mut site = site(vec![exec()], EXEC);
     let refused =
         ["XC06 exec[x] from deploy1: the exporting host is not authenticated (see `quorate \
-             cluster auth enable`); not applied, rule r"];
+             cluster auth enable`); not applied (rule r)"];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
     let silent =
         ["XC06 exec[x] from deploy1: the export policy has no rule that allows kind exec \
-         (see `quorate exports policy`); not applied, rule r"];
+         (see `quorate exports policy`); not applied (rule r)"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
     let names = HostSelector::Names(vec!["deploy*".into()]);
@@ -196,9 +196,9 @@ fn unchecked_rule_consents_to_nothing() {
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule.clone()))];
     let wanted = [
         "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
-         applied, rule r",
-        "XC06 exec[x] from deploy1: kind exec needs `allow: [power]` in the rule; not applied, \
-         rule r",
+         applied (rule r)",
+        "XC06 exec[x] from deploy1: kind exec needs `allow: [power]` in the rule; not applied \
+         (rule r)",
     ];
     assert_eq!(site.run().messages, wanted);
     rule.name = Some("{{ nobody }}".to_owned());
@@ -228,7 +228,7 @@ fn gathered_resource_needs_same_consents() {
     };
     let exports = || vec![export("h9", "kv[k]", &[("m", "4755")], &[("value", "; evil")])];
     let refused = ["XC06 exec[up]: exporting host h9 is not authenticated (see `quorate cluster \
-         auth enable`); not applied, rule r"];
+         auth enable`); not applied (rule r)"];
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);
     let anybody = rule("power").replace("where: {host: h9}, ", "");
@@ -243,7 +243,7 @@ fn gathered_resource_needs_same_consents() {
         super::site(exports(), &format!("collect:\n- {{rule: r, kind: kv, {mode}}}\n")).run();
     assert_eq!(
         found.messages,
-        ["XC06 file[up]: mode 4755 needs `allow: [setid]` in the rule; not applied, rule r"]
+        ["XC06 file[up]: mode 4755 needs `allow: [setid]` in the rule; not applied (rule r)"]
     );
 }
 
