@@ -331,7 +331,7 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     let host = &me.host;
     program.name_in_other_case(me).map(|name| {
         format!(
-            "`hosts` names `{name}`, but this host is called `{host}`; names are case-sensitive"
+            "`hosts` lists `{name}`, but this host is called `{host}`; names are case-sensitive"
         )
     })
 }

@@ -259,7 +259,7 @@ fn collect_explain_works_from_files_alone() {
     let of_files = ["--exports", &exports, "--graph", &graph, "--on", "lb1"];
     let all = quorate(&[&["collect", "explain"][..], &of_files].concat());
     let wanted = "\
-file[d] from db1: unmatched: nearest rule vhosts failed at labels.role
+file[d] from db1: unmatched: the condition `labels.role` of rule vhosts is not met
 file[v] from web1: claimed: file[web1-v]
 file[../v] from web2: held: XC04 file[web2-../v] from web2: \"../v\" is not a single file or \
 directory name; \
@@ -272,7 +272,7 @@ file[d] from db1: revision 0, channel default, auth no
   policy       allow (no policy rule matches)
   to           everybody
   rule vhosts  no: labels.role is \"db\", expected \"web\"
-  unmatched    nearest rule vhosts failed at labels.role
+  unmatched    the condition `labels.role` of rule vhosts is not met
 ";
     assert_eq!(stdout(&one), wanted);
     let json = quorate(&[&["collect", "explain", "--json"][..], &of_files].concat());

@@ -223,7 +223,8 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     config.flags.seeds = vec![site.peer_url()];
     let peer = refusal(start(config).await);
     assert_eq!(peer.0, 3);
-    let advice = format!("is the peer port of h1; pass --seeds {}", site.client_url());
+    let advice =
+        format!("is the peer port of h1; use its client URL: --seeds {}", site.client_url());
     assert!(peer.1.contains(&advice), "{peer:?}");
     let mut config = settings(&other, &[]);
     config.flags.seeds = vec![format!("http://localhost:{}", site.client + 1)];

@@ -449,7 +449,10 @@ async fn empty_store_withdraws_nothing() {
     until(&two, "the doubt", |view| view.doubt.is_some()).await;
     let doubt = two.exports.borrow().doubt.clone().unwrap_or_default();
     assert!(doubt.starts_with("stale: "), "{doubt}");
-    assert!(doubt.contains("older than") || doubt.contains("another one"), "{revision}: {doubt}");
+    assert!(
+        doubt.contains("went back from") || doubt.contains("another one"),
+        "{revision}: {doubt}"
+    );
     assert_eq!(two.exports.borrow().exports.len(), 1);
     two.follower.accept.send_modify(|count| *count += 1);
     until(&two, "the empty store", |view| {

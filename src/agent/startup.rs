@@ -477,7 +477,7 @@ async fn watch_sources(settings: &Settings) -> Result<Watching, Refusal> {
 
 fn signals() -> Result<Signals, Refusal> {
     let signals = Signals::new().and_then(|signals| third_signal::start().map(|()| signals));
-    signals.map_err(|why| Refusal::failed(format!("cannot receive signals: {why}")))
+    signals.map_err(|why| Refusal::failed(format!("cannot set up signal handling: {why}")))
 }
 
 fn engine(settings: &Settings, state_dir: &Path) -> Engine {

@@ -40,7 +40,8 @@ Format of the file for --exports:
                 \"labels\": {...}, \"to\": [HOST], \"fields\": {...}}, ...],
    \"hosts\": {HOST: {\"labels\": {...}, \"authenticated\": true}}}
 
-Exit codes: 0 done; 1 no such export, a file with mistakes, or no agent answers; 2 invalid \
+Exit codes: 0 done; 1 the export does not exist, a file has mistakes, or no agent answers; 2 \
+invalid \
 command line.";
 
 /// Arguments of `collect`.
@@ -67,8 +68,8 @@ enum Verb {
          no agent answers; 2 invalid command line."
 )]
 struct AcceptArgs {
-    /// Let this collect rule drop the exports that have disappeared, even if there are more than
-    /// its `max_drop` allows
+    /// Let this collect rule drop the exports that have disappeared, even if their number exceeds
+    /// the rule's `max_drop`
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the store's current exports, even if the store was replaced or restored to an older
@@ -82,7 +83,7 @@ struct AcceptArgs {
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 struct ExplainArgs {
-    /// Show step by step how the rules treat one export: KIND[NAME]
+    /// One export, as KIND[NAME]; show step by step how the rules treat it
     resource: Option<String>,
     /// Show only the exports of HOST
     #[arg(long, value_name = "HOST")]
@@ -147,7 +148,9 @@ fn accept(args: &AcceptArgs) -> ExitCode {
             let doubted = answer.contains("\"doubted\":true");
             let text = match (&args.rule, doubted) {
                 (None, true) => {
-                    "store accepted; exports missing from it are no longer collected\n".to_owned()
+                    "the agent now uses the current store; exports that are not in the store are \
+                     no longer collected\n"
+                        .to_owned()
                 }
                 (Some(rule), true) => {
                     format!(

@@ -22,15 +22,15 @@ Examples:
                                print a diagram for a Markdown page or a wiki
   quorate graph --format json  print the graph of the running agent
 
-Solid lines are declared edges, dashed lines are automatic edges. Edges with `notify` are \
-marked. Dotted resources are not applied on this host: they are only exported, or not collected \
-yet.
+Solid lines are edges that you declared. Dashed lines are edges that quorate adds automatically. \
+Edges that send a refresh have the label `notify`. Resources with a dotted outline are not \
+applied on this host: they are only exported, or not collected yet.
 
 JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
   resource  id (KIND[NAME]), kind, name, standing, exported, from (the exporting
             hosts), state (as in `quorate status`; null if FILE is given)
   standing  local, collected, hidden (exported, but not applied on this host) or
-            awaited (for other hosts, or not collected yet)
+            awaited (in an edge, but meant for other hosts or not collected yet)
   edge      from (the id that runs first), to (the id that runs afterwards),
             automatic, notify, name (or null)
 Later versions can add keys, but do not remove any.

@@ -20,7 +20,8 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-Only operators can set host labels, so rules can safely select hosts by label. For example: \
+Only operators can set host labels, so rules can safely select hosts by label. Examples of YAML \
+that uses labels: \
 `hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: {host_labels: ...}`, \
 `{{ me.labels.role }}`.
 The label quorate/vote controls which hosts can vote: a host with quorate/vote=no loses its \
@@ -64,13 +65,14 @@ enum Verb {
     },
     /// Take a host out of service
     #[command(after_help = format!(
-        "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 --undo\n\n\
-         Other hosts no longer collect the exports of a decommissioned host, even while its agent \
-         is running. The host loses its vote, and its certificate is not renewed. Its agent \
-         publishes no exports and does not write `kv` resources to the store. After \
-         `quorate cluster auth enable`, etcd rejects all its writes. Resources that were collected \
-         from that host are removed wherever the collect rule has `gone: remove`. To lock out a \
-         stolen host, run `quorate cluster expel`.\n\n{EXIT_CODES}"
+        "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 \
+         --undo\n\nOther hosts no longer collect the exports of a decommissioned host, even \
+         while its agent is running. The host loses its vote, and its certificate is not \
+         renewed. Its agent publishes no exports and does not write `kv` resources to the store. \
+         If authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes \
+         from the host. If a collect rule has `gone: remove`, the resources that it collected \
+         from the decommissioned host are removed. To lock out a stolen host, run `quorate \
+         cluster expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
         /// The host

@@ -17,21 +17,21 @@ use crate::ident::HostName;
 #[derive(clap::Args)]
 #[command(
     after_help = "The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, \
-         --client-urls or --server-urls. Otherwise, it keeps its store in memory.\nIf you stop \
-         the agent with SIGTERM, the host stays a member of the cluster. With SIGINT (ctrl-c), \
-         the host leaves the cluster.\nQUORATE_LOG filters the log, for example `quorate=debug` \
-         or `warn,quorate::agent=trace`. With --log-format json, lines logged while a resource \
-         runs have the fields `resource`, `kind` and `run`.\n\nExamples:\n  quorate run yaml \
-         site.yaml\n  quorate run --collect rules.yaml yaml site.yaml  add rules from a second \
-         file\n  quorate run --log-format json yaml site.yaml 2> agent.log\n  quorate run \
-         --prometheus-listen yaml site.yaml\n  curl http://127.0.0.1:9233/metrics               \
-         read that agent's metrics"
+         --client-urls or --server-urls. Otherwise, it runs standalone and keeps exports and \
+         other shared data in memory.\nIf you stop the agent with SIGTERM, the host stays a \
+         member of the cluster. With SIGINT (ctrl-c), the host leaves the cluster.\nQUORATE_LOG \
+         filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
+         --log-format json, each log line from a running resource has the fields `resource`, \
+         `kind` and `run`.\n\nExamples:\n  quorate run yaml site.yaml\n  quorate run --collect \
+         rules.yaml yaml site.yaml  add rules from a second file\n  quorate run --log-format \
+         json yaml site.yaml 2> agent.log\n  quorate run --prometheus-listen yaml site.yaml\n  \
+         curl http://127.0.0.1:9233/metrics               read that agent's metrics"
 )]
 pub(super) struct Args {
     #[command(subcommand)]
     front_end: FrontEnd,
 
-    /// File with more collect rules; they are checked after the rules in the graph file
+    /// File with more collect rules; the rules in the graph file take precedence
     #[arg(
         long,
         global = true,
@@ -74,7 +74,7 @@ pub(super) struct Args {
     )]
     tmp_prefix: bool,
 
-    /// Client URLs of hosts in the cluster that this host should join
+    /// Join an existing cluster; give the client URLs of one or more of its hosts
     #[arg(
         long,
         short,
@@ -157,7 +157,8 @@ pub(super) struct Args {
     zone: Option<String>,
     /// Also turn on etcd's own check of membership changes (--strict-reconfig-check)
     ///
-    /// Changes take longer, and a dead voter is removed before another host takes its place.
+    /// With this option, changes take longer, and a dead voter is removed before its replacement is
+    /// added.
     #[arg(long, global = true, env = "QUORATE_ETCD_STRICT", help_heading = "Cluster")]
     etcd_strict: bool,
     /// Whether the host leaves the cluster when the agent gets SIGINT (ctrl-c)
@@ -220,7 +221,7 @@ pub(super) struct Args {
     no_server: bool,
     /// Allow http:// URLs even if other machines can reach them
     ///
-    /// Anyone on the network can then read and change the whole store.
+    /// Anyone on the network can then read and change all data in etcd.
     #[arg(long, global = true, env = "QUORATE_INSECURE_NETWORK", help_heading = "Cluster")]
     insecure_network: bool,
 
@@ -238,24 +239,30 @@ pub(super) struct Args {
         value_name = "SECONDS",
         allow_negative_numbers = true,
         conflicts_with = "converger_timeout",
-        help_heading = "Ending"
+        help_heading = "When to exit"
     )]
     converged_timeout: Option<i64>,
     /// With --converged-timeout: only log that the host has converged, and keep running
-    #[arg(long, global = true, env = "QUORATE_CONVERGED_TIMEOUT_NO_EXIT", help_heading = "Ending")]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_CONVERGED_TIMEOUT_NO_EXIT",
+        help_heading = "When to exit"
+    )]
     converged_timeout_no_exit: bool,
-    /// Like --converged-timeout, but keep running unless --converged-exit is given
+    /// When nothing has changed for this many seconds, log that the host has converged; to exit
+    /// then, add --converged-exit
     #[arg(
         long,
         global = true,
         env = "QUORATE_CONVERGER_TIMEOUT",
         value_name = "SECONDS",
         allow_negative_numbers = true,
-        help_heading = "Ending"
+        help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
     /// With --converger-timeout: exit when the host has converged
-    #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "Ending")]
+    #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds
     #[arg(
@@ -263,7 +270,7 @@ pub(super) struct Args {
         global = true,
         env = "QUORATE_MAX_RUNTIME",
         value_name = "SECONDS",
-        help_heading = "Ending"
+        help_heading = "When to exit"
     )]
     max_runtime: Option<u64>,
 
@@ -305,7 +312,7 @@ pub(super) struct Args {
     log_format: LogFormat,
     /// Serve metrics for Prometheus at http://ADDR/metrics
     ///
-    /// ADDR is IP:PORT, IP or :PORT. Without ADDR, it is 127.0.0.1:9233.
+    /// ADDR is IP:PORT, IP or :PORT. If you omit ADDR, the agent listens on 127.0.0.1:9233.
     #[arg(
         long,
         alias = "metrics",

@@ -11,7 +11,8 @@ Examples:
 Then start each graph file with this line:
   # yaml-language-server: $schema=~/.config/quorate.schema.json
 
-Editors use the schema to complete and check names and types. `quorate check` finds more mistakes: \
+Text editors use the schema for autocompletion, and to check names and types. `quorate check` \
+finds more mistakes: \
 duplicate names, edges to missing resources, cycles, and invalid values of fields.";
 
 /// Arguments of `schema`.

@@ -16,16 +16,17 @@ use crate::ident::counted;
 const EXAMPLES: &str = "\
 Examples:
   quorate status                 show the state of this host
-  quorate status --wide          also list each resource with its state, the age
-                                 of that state, its next retry and its origin
+  quorate status --wide          also list each resource with its state, time in
+                                 that state, next retry and exporting hosts
   quorate status --failed        list only resources that failed or are blocked
   quorate status --resource 'file[/etc/*'
                                  list only resources that match the pattern
   quorate status --watch         show the state again after each change
   quorate status --json --watch  print one line of JSON after each change
 
-Exit codes: 0 healthy; 1 no running agent, a failed or blocked resource, an export that is not \
-applied or not published, or a rejected graph file; 2 invalid command line. With --watch: 0 after \
+Exit codes: 0 healthy; 1 no agent is running, a resource failed or is blocked, an export is not \
+applied or not published, or the graph file was rejected; 2 invalid command line. With --watch: \
+0 after \
 ctrl-c, 1 when the agent stops.";
 
 /// The maximum number of reasons to show for a host that has not converged.

@@ -283,11 +283,11 @@ pub enum StartError {
         source: io::Error,
     },
     /// The operating system reported an error.
-    #[error("{what} {}: {source}", path.display())]
+    #[error("{}: {source}", format!("{what} {}", path.display()).trim_end())]
     Io {
         /// The failed operation, for instance `cannot write`.
         what: &'static str,
-        /// The file or directory.
+        /// The file or directory. The path is empty if the operation has none.
         path: PathBuf,
         /// The system's error.
         #[source]

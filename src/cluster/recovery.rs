@@ -90,7 +90,7 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     if reached >= needed {
         return Err(format!(
             "recovery is not needed: {reached} of {} can be reached ({}), and a quorum needs \
-             {needed}; start their agents to continue without data loss",
+             {needed}; start the agents on these hosts to continue without data loss",
             counted(found.voters, "voter"),
             hosts.join(", ")
         ));

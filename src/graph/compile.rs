@@ -94,7 +94,9 @@ fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<
             Origin::Local => {
                 Err(format!("XC02 {}: the local resource overrides the export from {from}", one.id))
             }
-            Origin::Collected { .. } => refuse("it was already collected"),
+            Origin::Collected { .. } => {
+                refuse("a resource with this kind and name was already collected")
+            }
         };
     }
     if !kinds.iter().any(|kind| kind.name() == one.id.kind()) {

@@ -25,16 +25,17 @@ impl ResourceSpec {
                 // Only warn: this host does not apply the export, and a collect rule may replace
                 // the field.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
-                    let message = format!("{}: `{field}` of an export is a relative path", self.id);
-                    let help = "collecting hosts may not have this file; use `content`";
+                    let message =
+                        format!("{}: the exported field `{field}` is a relative path", self.id);
+                    let help = "collecting hosts might not have this file; use `content`";
                     let place = self.place(Some(field));
                     let found_here = Diagnostic::warning(place, message).with_help(help);
                     found.push(found_here);
                     continue;
                 }
                 true => Err((
-                    format!("`{field}` of an export is a relative path"),
-                    "collecting hosts may not have this file; use `content`",
+                    format!("the exported field `{field}` is a relative path"),
+                    "collecting hosts might not have this file; use `content`",
                 )),
                 false => replaced(value, &|path| path_of(&inside(path)?)).map_err(|why| {
                     (format!("`{field}`: {why}"), "correct the path, or use an absolute path")
@@ -168,10 +169,7 @@ mod tests {
         for (resources, wanted) in [
             ("  file:\n  - name: /a\n    source: ../a\n", "is outside the graph file's directory"),
             ("  file:\n  - name: /a\n    source: missing\n", "missing does not exist"),
-            (
-                "  file:\n  - name: /a\n    source: a\n    export: true\n",
-                "of an export is a relative path",
-            ),
+            ("  file:\n  - name: /a\n    source: a\n    export: true\n", "is a relative path"),
         ] {
             let found = located(resources).unwrap_err();
             assert!(found.len() == 1 && found[0].contains(wanted), "{found:?}");

@@ -152,7 +152,8 @@ fn a_collected_resource_never_refuses_the_graph() {
         "XC07 thing[bad one] from h2: is bad; is bad; not applied",
         "XC12 alien[x] from h2: unknown kind; not applied",
         "XC02 thing[a]: the local resource overrides the export from h2",
-        "XC07 thing[fine] from h2: it was already collected; not applied",
+        "XC07 thing[fine] from h2: a resource with this kind and name was already collected; not \
+         applied",
     ];
     assert_eq!(compiled.messages, expected);
 }

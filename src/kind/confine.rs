@@ -40,14 +40,12 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 
 /// The path leads out of the directory that a collect rule permits.
 #[derive(Debug, Error)]
-#[error(
-    "XC04: {what} outside {within}/, and the collect rule does not allow that; remove the \
-     link, or change `within` in the rule"
-)]
+#[error("XC04: {what} outside {within}/, and the collect rule does not allow that; {remedy}")]
 struct Outside {
     within: String,
     /// The start of the message: `the path leads` or `the symbolic link PATH leads`.
     what: String,
+    remedy: &'static str,
 }
 
 impl ConfinedPath<'_> {
@@ -69,11 +67,14 @@ impl ConfinedPath<'_> {
 }
 
 fn outside(within: &Path, link: Option<&Path>) -> io::Error {
-    let what = match link {
-        Some(link) => format!("the symbolic link {} leads", link.display()),
-        None => "the path leads".to_owned(),
+    let (what, remedy) = match link {
+        Some(link) => (
+            format!("the symbolic link {} leads", link.display()),
+            "remove the link, or change `within` in the rule",
+        ),
+        None => ("the path leads".to_owned(), "change the path, or `within` in the rule"),
     };
-    io::Error::other(Outside { within: within.display().to_string(), what })
+    io::Error::other(Outside { within: within.display().to_string(), what, remedy })
 }
 
 /// Opens a directory below `base` with one system call, which is enough for nearly all paths. If

@@ -69,17 +69,17 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         (Some(input), None) => Source::File(input),
         (None, content) => Source::Content(content.unwrap_or_default()),
         (Some(_), Some(content)) => {
-            let message = "`content` and `input` exclude each other".to_owned();
+            let message = "`content` and `input` cannot be used together".to_owned();
             reader.refuse("content", message, "remove one of them");
             Source::Content(content)
         }
     };
     if matches!(&from, Source::File(input) if *input == path) {
         let message = "`input` and `path` are the same file".to_owned();
-        reader.refuse("input", message, "name another `path`, for instance with `.gz`");
+        reader.refuse("input", message, "choose another `path`, such as one that ends in `.gz`");
     }
     if !reader.has("content") && reader.text("input").is_none() {
-        let message = "a gzip needs `input` or `content`".to_owned();
+        let message = "a `gzip` resource needs `input` or `content`".to_owned();
         reader.refuse("content", message, "add the file or text to compress");
     }
     reader.done(Arc::new(Gzip { path, from, level }) as Arc<dyn Resource>)
@@ -126,10 +126,10 @@ impl Gzip {
         let shown = input.display();
         match std::fs::metadata(input) {
             Ok(found) if found.is_file() => None,
-            Ok(_) => Some(format!("{shown} (input) is not a regular file; change `input`")),
+            Ok(_) => Some(format!("the input {shown} is not a regular file; change `input`")),
             Err(error) => {
                 let why = reason(&error);
-                Some(format!("cannot read {shown} (input): {why}; create it, or change `input`"))
+                Some(format!("cannot read the input {shown}: {why}; create it, or change `input`"))
             }
         }
     }

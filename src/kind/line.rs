@@ -107,7 +107,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         content.pop();
     }
     if !reader.has("content") {
-        let message = "a line needs `content`".to_owned();
+        let message = "a `line` resource needs `content`".to_owned();
         reader.refuse("content", message, "add the line, for instance `content: a=b`");
     } else if content.contains(['\n', '\r']) {
         let message = "`content` has more than one line".to_owned();

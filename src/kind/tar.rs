@@ -107,7 +107,7 @@ fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<O
             reader.refuse(
                 "inputs",
                 message,
-                "put each into its own directory, and list these directories",
+                "move them into directories with different names, and list those directories",
             );
         }
         inputs.insert(name, path);

@@ -20,7 +20,7 @@ const INTERVAL_MAX: i64 = u32::MAX as i64;
 const FIELDS: &[FieldDef] = &[FieldDef {
     name: "interval",
     ty: FieldType::Int,
-    doc: "seconds from one tick to the next, at least 1",
+    doc: "seconds between two refreshes, at least 1",
 }];
 
 /// The kind `timer`.
@@ -39,7 +39,7 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
         None => Err(vec![mistake(
             "interval",
             "a timer needs `interval`".to_owned(),
-            "add the seconds between ticks, for instance `interval: 30`",
+            "add the interval in seconds, for instance `interval: 30`",
         )]),
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn text(name: &str, node: &Node, sink: &mut Findings) -> Option<Strin
             }
             Some(text.clone())
         }
-        _ => refuse(name, "a text", node, None, sink),
+        _ => refuse(name, "a string", node, None, sink),
     }
 }
 
@@ -62,7 +62,7 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
     if let Some(c) = hidden(line.chars().next_back()).or(hidden(line.chars().next())) {
         let what = syntax_errors::named(&c.to_string()).unwrap_or_default();
         let message = format!("`{name}` begins or ends with {what}, which cannot be seen");
-        let help = "remove it, or write it as an escape in double quotes";
+        let help = "remove the character, or write it as an escape sequence in double quotes";
         sink.add(Diagnostic::warning(node.span, message).with_help(help));
     }
 }
@@ -188,7 +188,7 @@ fn real(text: &str) -> Option<f64> {
 fn list(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     let Data::List(items) = &node.data else {
         let help = matches!(node.data, Data::Scalar { .. }).then_some("write it as `[VALUE]`");
-        return refuse(name, "a list of texts", node, help, sink);
+        return refuse(name, "a list of strings", node, help, sink);
     };
     let before = sink.mark();
     let mut values = Vec::with_capacity(items.len());
@@ -200,7 +200,7 @@ fn list(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
 
 fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     let Data::Map(entries) = &node.data else {
-        return refuse(name, "a map of texts", node, None, sink);
+        return refuse(name, "a map of strings", node, None, sink);
     };
     let before = sink.mark();
     let mut values = BTreeMap::new();
@@ -216,7 +216,7 @@ fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
 /// A text inside a list or map. Null is an error here, because there is no default.
 fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
-        return refuse(name, "a text", node, Some("for an empty text, write ''"), sink);
+        return refuse(name, "a string", node, Some("for an empty string, write ''"), sink);
     }
     text(name, node, sink).map(Value::Str)
 }

@@ -264,7 +264,7 @@ fn operator_labels_select_exports_and_collectors_at_once() {
     wait("it is held", || {
         let messages = host.ask(&["status", "--json"]).json()["messages"].to_string();
         let held = messages.contains("me.labels.role is undefined")
-            && messages.contains("XC14 file[for-web] from h1: not for h1");
+            && messages.contains("XC14 file[for-web] from h1: `to` does not include h1");
         if held { Ok(()) } else { Err(messages) }
     });
     good(host.ask(&["host", "label", "h1", "role=web", "dc=a"]));
@@ -277,7 +277,7 @@ fn operator_labels_select_exports_and_collectors_at_once() {
     there("for-all-db");
     wait("one is for others", || {
         let explained = host.ask(&["collect", "explain", "file[for-web]"]).out;
-        if explained.contains("not for h1") { Ok(()) } else { Err(explained) }
+        if explained.contains("`to` does not include h1") { Ok(()) } else { Err(explained) }
     });
 }
 
@@ -403,11 +403,13 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
     let id = format!("file[e{n:03}]");
     match (ROLES[n % 4], n.is_multiple_of(5)) {
         ("web", _) | ("cache", true) => ("claimed", id, "]"),
-        ("db", _) => ("held", format!("XC04 {id} from h1: /x/f{n} leads outside "), " (rule dbs)"),
+        ("db", _) => {
+            ("held", format!("XC04 {id} from h1: the path /x/f{n} is outside "), " (rule dbs)")
+        }
         ("", true) => {
             ("held", format!("XC05 {id} from h1: labels.role is undefined"), " (rule tens)")
         }
-        _ => ("unmatched", "nearest rule webs failed at labels.role".to_owned(), "role"),
+        _ => ("unmatched", "the condition `labels.role` of rule webs".to_owned(), "is not met"),
     }
 }
 

@@ -83,13 +83,13 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(
-        said.err.contains("a quorum is possible: 3 of 3 voters can be reached"),
+        said.err.contains("recovery is not needed: 3 of 3 voters can be reached"),
         "{}",
         said.err
     );
     hosts[1].kill();
     // Retry, because a killed agent's etcd keeps running for a moment.
-    let (wanted, started) = ("a quorum is possible: 2 of 3 voters", std::time::Instant::now());
+    let (wanted, started) = ("recovery is not needed: 2 of 3 voters", std::time::Instant::now());
     let said = loop {
         let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
         if said.err.contains(wanted) || started.elapsed() > LONG {

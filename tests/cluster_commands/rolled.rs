@@ -38,7 +38,11 @@ fn roll_of_single_voter_needs_allow_gap() {
     let hosts = hosts(1, 1);
     let said = hosts[0].cluster(&["roll"]);
     assert_eq!(said.code, 3, "{}", said.all());
-    assert!(said.err.contains("with 1 voter, writes stop during a restart"), "{}", said.err);
+    assert!(
+        said.err.contains("has only 1 voter, so writes would stop during a restart"),
+        "{}",
+        said.err
+    );
     let dry = hosts[0].cluster(&["roll", "--allow-gap", "--dry-run"]);
     assert_eq!(dry.out, "would restart: h1\n", "{}", dry.all());
     let before = hosts[0].cluster(&["status", "--json"]).json();

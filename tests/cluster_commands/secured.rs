@@ -59,7 +59,7 @@ fn cluster_with_own_authority_recovers() {
     hosts[0].kill();
     let said = recover(&hosts[0], &["--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
-    let asked = "a quorum is possible: 3 of 3 voters can be reached";
+    let asked = "recovery is not needed: 3 of 3 voters can be reached";
     assert!(said.err.contains(asked), "asked with its certificate: {}", said.err);
     hosts[1].kill();
     hosts[2].kill();

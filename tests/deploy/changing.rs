@@ -85,7 +85,7 @@ fn simultaneous_deploys_get_consecutive_numbers() {
     assert!(stored(42) && stored(43), "{first}{second}");
     let [first, second] = both(c, d, &["--after", "43"]);
     first.exits(0).says("deploy 44  stored");
-    second.exits(1).says("deploy 44 by ").says(" , but --after expects deploy 43");
+    second.exits(1).says("the newest deploy is 44 (by ").says("), but deploy 43 was expected");
     assert_eq!(cluster.stored()[0], [41, 42, 43, 44]);
 }
 

@@ -79,7 +79,9 @@ fn steps_stop_after_a_deploy_of_somebody_else() {
     cluster.write("files/motd", "three");
     cluster.deploy(&["--on", "h3"]).exits(0);
     fs::write(cluster.path("h1", "go"), "").unwrap();
-    Said::of(child.wait_with_output().unwrap()).exits(6).says("deploy 2 is unfinished: deploy 3");
+    Said::of(child.wait_with_output().unwrap())
+        .exits(6)
+        .says("deploy 2 is unfinished: the newest deploy is 3");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
     assert_eq!(cluster.stored()[0], [1, 2, 3]);
 }

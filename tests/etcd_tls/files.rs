@@ -64,8 +64,8 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     theirs.give(&mut config, &LOCAL, 2050);
     let file = theirs.file.display();
     let want = format!(
-        "{url} uses a different CA than those in --trusted-ca-file {file}; the seed may belong to \
-         another cluster, so check `--seeds`"
+        "{url} uses a different CA than the CAs in --trusted-ca-file {file}; the seed may belong \
+         to another cluster, so check `--seeds`"
     );
     assert_eq!(refused(config).await, (3, want));
 

@@ -281,7 +281,10 @@ async fn only_voters_hold_the_ca_key() {
     let said = ask("/1/certificate", &body("h1", "h1"), true).await;
     assert!(said.contains("neither a token nor a valid certificate"), "{said}");
     let said = ask("/1/certificate", &body("h2", "h1.host.quorate"), true).await;
-    assert!(said.contains("cannot issue a certificate for `h1.host.quorate`"), "{said}");
+    assert!(
+        said.contains("cannot issue a certificate for `h1.host.quorate`: this name is not allowed"),
+        "{said}"
+    );
     stop_all([handle, client]).await;
 }
 

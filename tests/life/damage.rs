@@ -75,7 +75,7 @@ fn member_rejoins_after_data_loss_while_running() {
     hosts[2].signal_etcd(Signal::SIGKILL);
     agents[2].until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
     let said = agents[2].log();
-    assert!(said.contains("the etcd data of this member are gone; this host will offer"), "{said}");
+    assert!(said.contains("the etcd data of this member is missing; this host will try"), "{said}");
     healthy(&agents.each_ref(), 3);
 }
 
@@ -170,8 +170,8 @@ fn only_member_keeps_its_damaged_data() {
     let damaged = fs::read(log_of(&host)).expect("a test's own file");
     let agent = host.start(&[]);
     let reason = format!(
-        "etcd ended (*): * 5 times; the data is unchanged; see {}, fix the problem and restart the \
-         agent, or wait for its next automatic retry",
+        "etcd ended (*): * (failed 5 times); the data is unchanged; see {} and fix the problem; \
+         then restart the agent, or wait until it retries",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
     agent.blocked(LONG, &reason);

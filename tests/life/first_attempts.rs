@@ -43,8 +43,8 @@ fn graph_without_directory_names_it_and_heals() {
     let mut agent = host.start_with(&host.words_for(&[], &["yaml", &graph]));
     let folder = host.folder().display();
     let failed = format!(
-        "file[filea] failed: {folder}/mgmtA/fA: directory {folder}/mgmtA/ does not exist; declare \
-         it as a file resource (name: {folder}/mgmtA/) or create it"
+        "file[filea] failed: {folder}/mgmtA/fA: directory {folder}/mgmtA/ does not exist; create \
+         it, declare it as a file resource (name: {folder}/mgmtA/), or set `parents: true`"
     );
     wait_with(LONG, || agent.log(), || agent.log().contains(&failed).then_some(()));
     fs::create_dir(host.folder().join("mgmtA")).expect("a directory");

@@ -205,7 +205,7 @@ fn state_without_valid_identity_is_rejected() {
     let etcd = folder.join("etcd");
     fs::rename(&etcd, folder.join("elsewhere")).unwrap();
     let sentence = format!(
-        "this member's etcd data in {} are gone, and no other member answers; start the other \
+        "this member's etcd data in {} is missing, and no other member answers; start the other \
          members first",
         folder.display()
     );

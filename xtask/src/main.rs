@@ -57,7 +57,7 @@ struct Cli {
 enum Verb {
     /// Start and manage test clusters in containers
     Cluster(cluster::Args),
-    /// Build the container image of the nodes
+    /// Build the container image that the nodes run
     Image(image::Args),
     /// Check whether this machine can run clusters, the examples and the book's commands
     Doctor(doctor::Args),

@@ -40,8 +40,8 @@ pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Run a kind of test only if its name contains TEXT, such as unit, toolkit, cli, etcd,
-    /// containers, examples or book
+    /// Run only the kinds of tests whose name contains TEXT. The kinds include unit, toolkit, cli,
+    /// etcd, containers, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }

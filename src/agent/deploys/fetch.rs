@@ -15,7 +15,7 @@ pub(crate) async fn fetch(
         let key = data_key(deploy.id, piece);
         let found = store.range(&key).await?.entries;
         let Some(entry) = found.into_iter().find(|entry| entry.key == key) else {
-            return Ok(Err(format!("piece {piece} of its data is missing")));
+            return Ok(Err(format!("part {piece} of the data is missing")));
         };
         data.extend(entry.value);
         if data.len() as u64 > record.size {

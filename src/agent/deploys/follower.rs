@@ -203,7 +203,8 @@ impl Follower {
         let Some(previous) = self.reader.stored(saved).await else {
             tracing::error!(
                 id,
-                "lost contact with the cluster after a deploy; cannot read the previous deploy"
+                "lost contact with the cluster after a deploy; cannot return to the previous \
+                 deploy, because it cannot be read"
             );
             return self.save(state).await;
         };

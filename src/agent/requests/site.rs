@@ -341,7 +341,8 @@ impl SiteRequests {
 
     async fn auth(&self, verb: AuthVerb) -> Result<AuthRow, Refusal> {
         let Some(cluster) = &self.cluster else {
-            let why = "this agent is standalone: no other host writes to its store";
+            let why =
+                "this agent is standalone, so it has no etcd authentication to show or change";
             return Err(Refusal::Refused(why.to_owned()));
         };
         let failed = |why: String| Refusal::Failed(StoreError::Unavailable(why));
@@ -521,8 +522,8 @@ fn expelled(host: &str, revoked: Revoked) -> String {
     }
     if revoked.certificates == 0 {
         return format!(
-            "{out}; no certificate of {host} is known; if the host was stolen, run `quorate \
-             cluster authority change`"
+            "{out}; no certificate was revoked, because none is recorded for {host}; if the host \
+             was stolen, run `quorate cluster authority change`"
         );
     }
     let certificates = counted(revoked.certificates, "certificate");

@@ -108,9 +108,7 @@ fn text(row: &AuthRow) -> String {
             .to_owned(),
     });
     if let (true, Some(revision)) = (row.on, row.proved) {
-        lines.push(format!(
-            "etcd has authenticated exporting hosts since store revision {revision}"
-        ));
+        lines.push(format!("exports written since store revision {revision} are authenticated"));
     }
     if !row.certificate.is_empty() {
         lines.push(format!("certificate and key for etcdctl: {}", row.certificate.join(", ")));
@@ -170,7 +168,7 @@ mod tests {
         };
         let output = text(&on);
         assert!(
-            output.contains(" from host h1\netcd has authenticated exporting hosts since"),
+            output.contains(" from host h1\nexports written since store revision 88 are"),
             "{output}"
         );
         assert!(

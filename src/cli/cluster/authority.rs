@@ -17,10 +17,12 @@ Examples:
   quorate cluster authority change  replace the CA, for example after a voting
                                     host was stolen
 
-First, all hosts trust both the old and the new CA. Then each host gets a new certificate, and all \
+`change` first makes all hosts trust both the old and the new CA. Then each host gets a new \
+certificate, and all \
 hosts stop trusting the old CA. All agents restart twice, one at a time, without interrupting \
-writes. If the command is interrupted, run it again. A host that is offline during the replacement \
-needs a new join token: start it with `quorate run --token-file`. Run this command on a voter.";
+writes. If the command is interrupted, run it again. A host that is offline during the \
+replacement \
+needs a new join token: start it with `quorate run --token-file`. Run `change` on a voter.";
 
 /// How often to check whether all hosts have finished a stage of the CA replacement. The command
 /// has to poll, because no event reports the end of a stage.
@@ -85,7 +87,7 @@ fn request_step(folder: &std::path::Path, step: Step) -> Result<View, CommandErr
 fn describe(view: &View) -> String {
     let state = match view.stage {
         None => "the cluster uses its original CA",
-        Some(Stage::Trust) => "replacing the CA: all hosts start to trust the new CA",
+        Some(Stage::Trust) => "replacing the CA: making all hosts trust the new CA",
         Some(Stage::Issue) => "replacing the CA: each host gets a certificate from the new CA",
         Some(Stage::Done) => "the CA was replaced",
     };

@@ -119,10 +119,10 @@ pub(super) struct MoveLeader {
 /// Arguments of `cluster away`.
 #[derive(clap::Args)]
 #[command(after_help = format!(
-    "Examples:\n  quorate cluster away h2 2h             h2 is down for up to two hours\n  \
-     quorate cluster away h2 0              cancel the announcement\n\n\
-     During the announced downtime, the host does not count as dead. The announcement ends early \
-     when the host's agent starts again.\n\n{EXIT_CODES}"
+    "Examples:\n  quorate cluster away h2 2h             h2 will be down for up to two hours\n  \
+     quorate cluster away h2 0              cancel the announcement\n\nDuring the announced \
+     downtime, the host does not count as dead. The announcement ends early when the host's \
+     agent starts again.\n\n{EXIT_CODES}"
 ))]
 pub(super) struct Away {
     /// The host

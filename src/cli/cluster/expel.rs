@@ -10,9 +10,10 @@ Examples:
   quorate cluster expel h3             lock out h3 after it was lost or stolen
   quorate host decommission h3 --undo  let a new machine use the name h3
 
-All members reject the certificates of the host. The host loses its vote and its etcd user, and no \
-host collects its exports. Resources that were collected from that host are removed wherever the \
-collect rule has `gone: remove`. Run this command on a voter.";
+After this command, all members reject the certificates of the expelled host. The host loses its \
+vote and its etcd user, and no \
+host collects its exports. If a collect rule has `gone: remove`, the resources that it collected \
+from the expelled host are removed. Run this command on a voter.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]

@@ -51,7 +51,8 @@ Examples:
   quorate cluster expel h3          lock out a lost or stolen host
   quorate cluster authority change  replace the CA of the cluster
 
-These commands ask the agent of this host. If several agents are running, select one with \
+These commands send their request to the agent of this host. If several agents are running, \
+select one with \
 --hostname or --prefix.
 
 Exit codes: 0 done; 1 no agent answers, or another error; 2 invalid command line; 3 request \
@@ -77,7 +78,7 @@ enum Verb {
     Remove(change::Remove),
     /// Make another voter the leader
     MoveLeader(change::MoveLeader),
-    /// Announce planned downtime, so that the cluster does not replace a voter
+    /// Announce planned downtime of a voter, so that the cluster does not replace it
     #[command(visible_alias = "maintenance")]
     Away(change::Away),
     /// Restart all agents one at a time, without interrupting writes
@@ -87,7 +88,7 @@ enum Verb {
     Snapshot(snapshot::Args),
     /// Recover the cluster from a permanent loss of quorum
     Recover(recover::Args),
-    /// Make this host forget its cluster, so that it can join another one
+    /// Make this host forget its cluster, so that it can join another cluster
     Rejoin(rejoin::Args),
     /// List the latest membership changes
     History(history::Args),

@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     }
     let from = done.cluster.map_or("no cluster".to_owned(), |uuid| format!("cluster {uuid}"));
     print(&format!(
-        "this host now belongs to no cluster (before: {from}); the old data is in \
-         {archive}; start the agent with --seeds\n"
+        "this host is not in a cluster now (previously: {from}); the old data is in {archive}; \
+         start the agent with --seeds\n"
     ))
 }

@@ -16,7 +16,8 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-Unhealthy hosts restart first, the leader last. Before each restart, all members must be up and \
+The agents of unhealthy hosts restart first, and the leader's agent restarts last. Before each \
+restart, all members must be up and \
 in \
 sync for --pause seconds. The cluster must also be able to keep its quorum while one voter is \
 down. A restarted \

@@ -29,7 +29,7 @@ pub(super) struct Connection {
     /// certificate
     #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
     token_file: Option<PathBuf>,
-    /// Port on which the cluster issues certificates [default: the seed's port plus 2]
+    /// Port on which the cluster issues certificates [default: the port in --seeds plus 2]
     #[arg(long, value_name = "PORT", requires = "seeds")]
     join_port: Option<u16>,
     /// Client certificate for the connection to the cluster
@@ -152,8 +152,8 @@ fn ask(folder: &Path) -> Result<StoreAccess, CommandError> {
     match answer {
         Ok(Answer::StoreAccess(access)) => Ok(*access),
         Ok(Answer::Alone) => Err(CommandError::failed(
-            "the agent of this host runs without a cluster; apply a directory with `quorate run \
-             yaml DIRECTORY/site.yaml`",
+            "deploys need a cluster, but this host's agent is standalone; to apply a directory \
+             locally, use `quorate run yaml DIRECTORY/site.yaml`",
         )),
         Ok(Answer::Refused(why) | Answer::Failed(why)) => Err(CommandError::failed(why)),
         Ok(_) => Err(CommandError::unexpected()),

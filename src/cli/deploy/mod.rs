@@ -50,11 +50,12 @@ Examples:
   quorate deploy rollback                 undo the newest deploy
   quorate deploy ./status                 deploy a directory named `status`
 
-A host follows deploys if its agent was started with `quorate run empty`. It applies HOST.yaml \
-from the directory, or site.yaml if there is no such file. Relative paths in `source`, \
+A host follows deploys if its agent was started with `quorate run empty`. Each such host applies \
+the file HOST.yaml from the deployed directory, where HOST is its name. If that file is missing, \
+it applies site.yaml. Relative paths in `source`, \
 `template`, \
-`fragments`, `input` and `inputs` refer to files in the directory. Anyone who may deploy \
-effectively has root access to every host that follows deploys.";
+`fragments`, `input` and `inputs` refer to files in the directory. Permission to deploy is \
+equivalent to root access on every host that follows deploys.";
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 invalid command line; 6 \
@@ -95,10 +96,9 @@ struct Submit {
     on: Vec<String>,
     /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
-    /// Each value is a number or a percentage of the online hosts. It is the total that runs the
-    /// deploy after that step, so it includes the hosts of earlier steps. The command selects hosts
-    /// in the order of their names. Ctrl-C pauses the deploy. To continue, run the same command
-    /// again.
+    /// Each value says how many of the online hosts have the deploy after that step, as a number or
+    /// a percentage. The value includes the hosts of earlier steps. The command selects hosts in
+    /// the order of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
     /// If this deploy cuts a host off from the cluster, the host returns to its previous deploy
@@ -111,7 +111,8 @@ struct Submit {
     /// Deploy even if the same content was rolled back earlier, or a host rejected it
     #[arg(long)]
     again: bool,
-    /// Only deploy if the newest deploy has this number; with 0, only if there is no deploy yet
+    /// Deploy only if the newest existing deploy has this number; 0 means that no deploy may exist
+    /// yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }
@@ -303,7 +304,7 @@ fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandEr
         let names: Vec<&str> = follows.map(|(name, _)| name.as_str()).collect();
         if !names.iter().any(|name| pattern.matches(name)) {
             return Err(failed(format!(
-                "--on {}: no matching host follows deploys; choose from {}",
+                "--on {}: matches no host that follows deploys; choose from {}",
                 shown(one),
                 names.join(", ")
             )));

@@ -202,7 +202,10 @@ impl Upload<'_> {
     /// Extends an error message with a note that the deploy may have been stored anyway.
     fn uncertain(&self, error: CommandError) -> CommandError {
         let (why, id) = (&error.sentence, self.id);
-        let sentence = format!("{why}; deploy {id} may exist anyway, see `quorate deploy status`");
+        let sentence = format!(
+            "{why}; deploy {id} may have been stored despite this error; see \
+             `quorate deploy status`"
+        );
         CommandError { sentence, ..error }
     }
 }

@@ -90,14 +90,14 @@ enum Verb {
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
          web9\n\nOther hosts keep the resources that they collected from these exports, unless \
-         their collect rule has `gone: remove` or the resources are files in a directory that is \
-         managed with `purge`.\n\n{EXIT_CODES}"
+         their collect rule has `gone: remove`. Collected files are also removed if they are in \
+         a directory with `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
         /// Remove the expired exports of offline hosts, and all exports of decommissioned hosts
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
-        /// Remove all exports of HOST, even permanent ones
+        /// Remove all exports of HOST, even those with `lifetime: permanent`
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Only show what would be removed

@@ -33,10 +33,11 @@ Example of a policy file:
   - allow: {hosts: {labels: {role: deploy}}, kinds: [exec]}
   - deny: {}
 
-The first rule that matches an export decides. An omitted condition matches every export. If no \
+The first matching rule decides whether an export is allowed. An omitted condition matches every \
+export. If no \
 rule matches or there is no policy, the export is allowed. However, resource kinds that run \
 programs or change the system, such as `exec`, need an `allow` rule. \
-Exporting and collecting hosts apply a new policy immediately.";
+A new policy takes effect immediately, on both exporting and collecting hosts.";
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]
@@ -51,7 +52,7 @@ enum Verb {
     /// Print the policy as YAML
     #[command(after_help = format!("Examples:\n  quorate exports policy show\n\n{EXIT_CODES}"))]
     Show(Ask),
-    /// Show which of the current exports a policy would deny, without setting it
+    /// Show which of the current exports a policy would deny, without setting the policy
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Check(WithFile),
     /// Set the policy

@@ -121,7 +121,7 @@ pub fn render(explanation: &Explanation) -> String {
             explanation.term
         ),
         format!(
-            "voters     {} of {} up, quorum {}, desired {}, possible with the current hosts {}",
+            "voters     {} of {} up, quorum {}, desired {}, {} possible with the current hosts",
             seen.up(),
             seen.voters.len(),
             quorum(seen.voters.len()),

@@ -123,7 +123,7 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     let odd = n.checked_sub(1).filter(|odd| n.is_multiple_of(2) && *odd > 0)?;
     let lose = Votes { voters: n.into(), up: n.into() }.tolerance();
     let instead = match to >= usize::from(n) {
-        true => format!("a size of {odd} would be as safe, and faster"),
+        true => format!("a size of {odd} would be just as safe, and faster"),
         false => format!("the cluster will have only {}", counted(to, "voter")),
     };
     let failures = counted(lose, "failure");
@@ -219,7 +219,7 @@ mod tests {
         assert!(even(2, 1).unwrap().ends_with("will have only 1 voter"));
         // A cluster that shrinks to an even number of voters stays at that number.
         let stay = even(4, plan(&seen(5, 0, 4)).to).unwrap();
-        assert!(stay.ends_with("a size of 3 would be as safe, and faster"), "{stay}");
+        assert!(stay.ends_with("a size of 3 would be just as safe, and faster"), "{stay}");
         assert_eq!(even(0, 0), None);
     }
 

@@ -186,8 +186,8 @@ impl SpaceHistory {
 pub fn notice(quota: u64, members: &[Member]) -> Option<String> {
     let full = members.iter().filter_map(|one| one.status.as_ref()).any(|status| status.full);
     let usage: Vec<Usage> = members.iter().filter_map(Usage::of).collect();
-    let said = "the store is full and rejects writes until space is free; if this lasts, delete \
-        unneeded data";
+    let said = "the store is full and rejects writes until space is free; if this continues, \
+         delete unneeded data";
     full.then(|| said.to_owned()).or_else(|| crowded(quota, &usage))
 }
 

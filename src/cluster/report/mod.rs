@@ -217,7 +217,8 @@ fn protected(view: &ClusterView, records: &Records) -> Option<String> {
     Some(match others {
         0 => "not restricted: every host is a member, and members may write everything".to_owned(),
         _ => format!(
-            "{} may write everything; every other host may write only its own keys and `kv` keys",
+            "{} may write everything; every other host may write only its own keys and those of \
+             `kv` resources",
             counted(members.len(), "member")
         ),
     })

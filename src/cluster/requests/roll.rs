@@ -38,7 +38,8 @@ pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
     };
     if cluster.tolerance == Some(0) && !allow_gap && cluster.voters < 3 {
         return Err(format!(
-            "with {}, writes stop during a restart; pass `--allow-gap` to allow this",
+            "the cluster has only {}, so writes would stop during a restart; pass `--allow-gap` \
+             to allow this",
             counted(cluster.voters, "voter")
         ));
     }
@@ -74,9 +75,10 @@ pub fn next(
     }
     match well(report, allow_gap) {
         Err(why) => NextRestart::Wait(why),
-        Ok(()) if !calm => {
-            NextRestart::Wait("the cluster is healthy; waiting a moment longer".into())
-        }
+        Ok(()) if !calm => NextRestart::Wait(
+            "the cluster is healthy; waiting until it has stayed healthy for --pause seconds"
+                .into(),
+        ),
         Ok(()) => NextRestart::Restart(first.host.clone()),
     }
 }
@@ -258,7 +260,10 @@ mod tests {
         let waits = next(&well, &before(&well), false, false);
         assert_eq!(
             waits,
-            NextRestart::Wait("the cluster is healthy; waiting a moment longer".into())
+            NextRestart::Wait(
+                "the cluster is healthy; waiting until it has stayed healthy for --pause seconds"
+                    .into()
+            )
         );
     }
 

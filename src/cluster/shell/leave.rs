@@ -291,8 +291,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "the cluster has no leader until this host is back; before stopping this host for \
-             a long time, run `quorate cluster leave`"
+            "no other voter can take over, so the cluster will have no leader until this host is \
+             back; before stopping this host for a long time, run `quorate cluster leave`"
         );
     }
     false

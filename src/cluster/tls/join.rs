@@ -121,10 +121,14 @@ pub fn beside(url: &Url, named: Option<u16>) -> Option<Url> {
 /// Returns the URLs of this host's join port: the same addresses as for clients, but another port.
 pub fn urls(addresses: &Addresses, named: Option<u16>) -> Result<Vec<Url>, StartError> {
     let Some(first) = addresses.listen_client.first() else { return Ok(Vec::new()) };
-    let refuse = |why| StartError::BadUrl { flag: FLAG, url: first.text.clone(), why };
+    let value = named.map_or_else(|| format!("for {}", first.text), |port| port.to_string());
+    let refuse = |why| StartError::BadUrl { flag: FLAG, url: value.clone(), why };
     let port = port(first.port, named);
     let port = port.ok_or_else(|| {
-        refuse("the default port (client port + 2) exceeds 65535; choose another")
+        refuse(
+            "the default join port (client port + 2) exceeds 65535; set another port with \
+             --join-port",
+        )
     })?;
     let served = addresses.listen_client.iter().chain(&addresses.listen_peer);
     if served.clone().any(|url| url.port == port) {

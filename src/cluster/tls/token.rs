@@ -168,7 +168,7 @@ pub enum JoinRefusal {
         host: String,
     },
     /// No host may request this name.
-    #[error("cannot issue a certificate for `{}`", shown(name))]
+    #[error("cannot issue a certificate for `{}`: this name is not allowed", shown(name))]
     Name {
         /// The name.
         name: String,

@@ -35,7 +35,10 @@ pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (Re
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {
         None => Ok(()),
         Some(name) => {
-            let text = format!("an export cannot set the {name} of the rule's directory {within}");
+            let text = format!(
+                "an export cannot set the {name} of {within}, which is the rule's \
+                 target directory"
+            );
             Err((ReasonCode::Xc04, format!("{text}; not applied")))
         }
     }

@@ -99,7 +99,9 @@ impl OfferedExport<'_> {
             Content::Unknown(what) => {
                 Err((ReasonCode::Xc12, format!("cannot read {}; ignored", shown(what))))
             }
-            Content::Broken(why) => Err((ReasonCode::Xc07, format!("{why}; not applied"))),
+            Content::Broken(why) => {
+                Err((ReasonCode::Xc07, format!("invalid export in the store: {why}; not applied")))
+            }
         }
     }
 }

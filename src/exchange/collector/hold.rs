@@ -169,7 +169,7 @@ impl Holds {
                 (declared.label(), if *count == 1 { "export" } else { "exports" });
             let kept = match holding {
                 0 => "nothing applied".to_owned(),
-                _ => format!("keeping the last {holding}"),
+                _ => format!("keeping the previous set of {holding}"),
             };
             messages.push(format!(
                 "{} {label}: found {count} {exports}, expected {wanted}; {kept}",
@@ -194,7 +194,7 @@ impl SuddenDrop {
         }
         self.until.get_or_insert(now.saturating_add(hold));
         Some(format!(
-            "at least {} % of the earlier {}",
+            "at least {} % of the previous number ({})",
             100_usize.saturating_sub(percent),
             self.good
         ))

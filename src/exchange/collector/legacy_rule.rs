@@ -92,7 +92,7 @@ pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candida
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
     let text =
-        format!("{what} needs `allow: [{word}]`, which only the full form of a rule can set");
+        format!("{what} needs `allow: [{word}]`, but short-form rules do not support `allow`");
     (ReasonCode::Xc06, format!("{text}; not applied"))
 }
 
@@ -111,7 +111,7 @@ fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (Reason
         fields.insert("dirname".to_owned(), Value::Str(pattern.clone()));
         let path = result_path(id.name(), &fields);
         if leaves(&path, pattern) {
-            let text = format!("{} leads outside {pattern}; not applied", shown(&path));
+            let text = format!("the path {} is outside {pattern}; not applied", shown(&path));
             return Err((ReasonCode::Xc04, text));
         }
         rights(&path, pattern, &fields)?;

@@ -37,7 +37,7 @@ pub(super) fn apply(
             if wanted > EDGES_MAX {
                 refused = Some((
                     rule,
-                    format!("it would create {wanted} edges; the limit is {EDGES_MAX}"),
+                    format!("the rule would create {wanted} edges; the limit is {EDGES_MAX}"),
                 ));
                 break;
             }

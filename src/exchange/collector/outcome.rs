@@ -93,7 +93,7 @@ pub struct HeldExport {
     pub from: Vec<HostName>,
     /// The machine-readable reason.
     pub code: ReasonCode,
-    /// The human-readable reason. This is the whole line `CODE SUBJECT: TEXT[; ACTION][ (rule ID)]`.
+    /// The reason. This is the whole line `CODE SUBJECT: TEXT[; ACTION][ (rule ID)]`.
     pub message: String,
 }
 

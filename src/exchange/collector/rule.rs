@@ -100,7 +100,7 @@ impl CompiledRule {
         let Some(path) = path_of(kind, id, fields) else { return Ok(()) };
         match &self.within {
             Some(within) if leaves(&path, within) => {
-                let text = format!("{} leads outside {within}; not applied", shown(&path));
+                let text = format!("the path {} is outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
             // The rule has chosen the path, so the export may set the mode, owner and group.

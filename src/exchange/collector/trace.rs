@@ -182,7 +182,7 @@ pub(super) fn policy_rule(number: usize, policy: &Policy) -> String {
         HostSelector::Names(names) => names.join(", "),
         HostSelector::Labels(tests) => {
             let keys: Vec<&str> = tests.keys().map(String::as_str).collect();
-            format!("hosts selected by label {}", keys.join(", "))
+            format!("hosts selected by label ({})", keys.join(", "))
         }
     };
     let verb = if rule.allow { "may export" } else { "may not export" };

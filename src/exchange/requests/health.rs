@@ -36,7 +36,10 @@ mod tests {
     fn held_or_unpublished_exports_degrade_health() {
         for (message, wanted) in [
             ("XC01 file[motd]: web1, web2 differ in content; no change applied", true),
-            ("XC08 rule r: found 1 export, expected at least 2; keeping the last 2", true),
+            (
+                "XC08 rule r: found 1 export, expected at least 2; keeping the previous set of 2",
+                true,
+            ),
             (
                 "XC14 exports: cannot read the export policy (no JSON); nothing new is collected",
                 true,

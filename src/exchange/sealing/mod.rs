@@ -176,8 +176,8 @@ impl Sealer<'_> {
         match (missing.len(), found.len()) {
             (0, 1..=HOSTS_MAX) => Ok(found),
             (0, hosts) => Err(format!(
-                "`to` names {hosts} hosts; encryption needs 1 to \
-             {HOSTS_MAX}"
+                "`to` lists {hosts} hosts; an encrypted export must have 1 to {HOSTS_MAX} \
+                 recipients"
             )),
             (1, _) => {
                 let host = &missing[0];
@@ -251,7 +251,7 @@ pub fn open(
     let Some(secret) = secret else {
         return Err((
             ReasonCode::Xc07,
-            "the encrypted fields differ from the list in the record; not applied".to_owned(),
+            "the decrypted fields are not the fields that the record lists; not applied".to_owned(),
         ));
     };
     let mut all = sealed.open.clone();

@@ -163,7 +163,10 @@ fn sealed_export_is_ignored_without_matching_key() {
         waits(&["lb*"]),
         format!("{lead}lb* has no public key yet; not published until it has one")
     );
-    assert_eq!(waits(&[]), format!("{lead}`to` names 0 hosts; encryption needs 1 to 64"));
+    assert_eq!(
+        waits(&[]),
+        format!("{lead}`to` lists 0 hosts; an encrypted export must have 1 to 64 recipients")
+    );
     let (from, key, keys) = (host("web1"), key(9), keys());
     let since = Sealer { host: &from, key: &key, keys: &keys, since: Some(6) };
     let Sealing::Waits(why) = since.seal(&wanted(&["lb1"])).sealing else { panic!("sealed") };
@@ -214,11 +217,11 @@ fn forged(names: &[&str], plain: &[u8]) -> Export {
 #[test]
 fn reason_for_bad_sealed_value_does_not_quote_it() {
     for (names, plain, wanted) in [
-        (&["content"][..], &b"secret garbage"[..], "differ from the list in the record"),
-        (&["content"], b"", "differ from the list in the record"),
-        (&["content"], b"[1]", "differ from the list in the record"),
-        (&["content"], b"{\"content\":1.5}", "differ from the list in the record"),
-        (&["content"], b"{\"mode\":\"4755\"}", "differ from the list in the record"),
+        (&["content"][..], &b"secret garbage"[..], "are not the fields that the record lists"),
+        (&["content"], b"", "are not the fields that the record lists"),
+        (&["content"], b"[1]", "are not the fields that the record lists"),
+        (&["content"], b"{\"content\":1.5}", "are not the fields that the record lists"),
+        (&["content"], b"{\"mode\":\"4755\"}", "are not the fields that the record lists"),
         (&["content"], b"{\"content\":[\"secret\"]}", "field content must be text, not a list"),
         (&["mode"], b"{\"mode\":\"4755\"}", "field mode cannot be encrypted"),
         (&["colour"], b"{\"colour\":\"secret\"}", "field colour cannot be encrypted"),

@@ -63,7 +63,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     text("ifcwd", "like `cwd`, for `ifcmd`"),
     text(
         "ifequals",
-        "the command does not run if `ifcmd` prints this text; a final line break is ignored",
+        "`cmd` does not run if `ifcmd` prints this text; a final line break is ignored",
     ),
     text("ifequals_stdout", "like `ifequals`, but only for standard output"),
     text("nifcmd", "a guard command; `cmd` does not run if the guard exits with 0"),
@@ -173,7 +173,7 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     let line = match (reader.text("shell"), reader.list("args")) {
         (Some(shell), args) => {
             if args.is_some() {
-                let message = "`args` and `shell` exclude each other".to_owned();
+                let message = "`args` and `shell` cannot be used together".to_owned();
                 reader.refuse("args", message, "write the arguments into `cmd`");
             }
             Line::shell(shell, cmd)

@@ -120,7 +120,9 @@ impl Settings {
         match tokio::fs::symlink_metadata(path).await {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(format!("cannot check {} (creates): {error}", path.display())),
+            Err(error) => {
+                Err(format!("cannot check the `creates` path {}: {error}", path.display()))
+            }
         }
     }
 

@@ -19,9 +19,7 @@ pub(super) fn look(paths: &[PathBuf]) -> Result<Times, String> {
         }
         Err(error) => {
             let (path, why) = (path.display(), reason(&error));
-            Err(format!(
-                "cannot access {path} (mtimes): {why}; create it, or remove it from the list"
-            ))
+            Err(format!("cannot access {path}: {why}; create it, or remove it from `mtimes`"))
         }
     };
     paths.iter().map(time).collect()

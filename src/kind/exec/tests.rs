@@ -151,7 +151,7 @@ async fn failure_shows_exit_code_and_end_of_output() {
 #[tokio::test]
 async fn command_that_cannot_start_is_reported() {
     let error = run(&[("cmd", text("/no/such/program"))]).await.unwrap_err();
-    assert!(error.contains("the program `/no/such/program` is not found; install it"), "{error}");
+    assert!(error.contains("the program `/no/such/program` was not found; install it"), "{error}");
     let error = run(&[("cmd", text("true")), ("cwd", text("/no/such"))]).await.unwrap_err();
     assert!(error.contains("the directory /no/such does not exist"), "{error}");
 }
@@ -401,7 +401,7 @@ async fn newer_file_in_mtimes_runs_the_command_after_a_restart() {
     let (input, cx) = (dir.path().join("in"), state_in(&dir));
     let fields = [("cmd", text("true")), ("mtimes", Value::List(vec![text("~/in")]))];
     let error = run_in(&dir, &cx, &fields).await.unwrap_err();
-    assert!(error.ends_with("create it, or remove it from the list"), "{error}");
+    assert!(error.ends_with("create it, or remove it from `mtimes`"), "{error}");
     let looking = Context { apply: false, ..cx.clone() };
     would_change(run_in(&dir, &looking, &fields).await);
     let touch = |seconds| {

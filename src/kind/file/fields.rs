@@ -185,7 +185,7 @@ fn check_fragments(
     if paths.is_empty() {
         refuse(
             "`fragments` is empty".to_owned(),
-            "name files, or write `content: \"\"` for an empty file",
+            "list at least one file, or write `content: \"\"` for an empty file",
         );
     }
     let mut fragments = Vec::new();
@@ -206,7 +206,7 @@ fn check_fragments(
         if inside || fragment.path == spot.path {
             let message =
                 format!("the fragment `{path}` is the managed file itself, or its directory");
-            refuse(message, "choose another path for one of them");
+            refuse(message, "use another fragment, or change the path of the file");
         }
         fragments.push(fragment);
     }
@@ -250,7 +250,7 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
                 "the source `{source}` overlaps the managed directory; neither may be inside the \
                  other"
             ),
-            "choose another path for one of them",
+            "change `source` or the path",
         ),
         (false, false) if clean == spot.path => refuse(
             "`source` is the file itself".to_owned(),
@@ -293,7 +293,7 @@ fn check_alone(fields: &Fields, errors: &mut Vec<FieldError>) {
     let given: Vec<&'static str> =
         [content, source, fragments, template].into_iter().flatten().collect();
     for pair in given.windows(2) {
-        let message = format!("`{}` and `{}` exclude each other", pair[0], pair[1]);
+        let message = format!("`{}` and `{}` cannot be used together", pair[0], pair[1]);
         errors.push(mistake(pair[1], message, "keep only one of them"));
     }
 }

@@ -229,9 +229,9 @@ pub(super) enum Problem {
          replace it"
     )]
     NotDirectory,
-    #[error("is a symbolic link; manage its target, or remove it")]
+    #[error("is a symbolic link; manage its target, or remove the link")]
     IsLink,
-    #[error("is a symbolic link; manage its target, or add `force: true` to replace it")]
+    #[error("is a symbolic link; manage its target, or add `force: true` to replace the link")]
     LinkNotDirectory,
     #[error(
         "is a device, socket or pipe, not a regular file; remove it, or add `force: true` to \
@@ -247,7 +247,10 @@ pub(super) enum Problem {
         "is a directory that is not empty; to remove it and everything in it, add `recurse: true`"
     )]
     NotEmpty,
-    #[error("is a directory that is not empty; end the path with a slash and add `recurse: true`")]
+    #[error(
+        "is a directory that is not empty; to remove it, end the path with a slash and add \
+         `recurse: true`"
+    )]
     NotEmptyFile,
 }
 

@@ -134,7 +134,7 @@ pub(super) enum Problem {
     IsSpecial(PathBuf),
     #[error("cannot be replaced, because another resource manages something in it")]
     Managed(PathBuf),
-    #[error("cannot be replaced, because another file system is mounted on it; unmount it")]
+    #[error("cannot be replaced, because it is a mount point; unmount it")]
     Mounted(PathBuf),
 }
 
@@ -317,7 +317,7 @@ pub(super) fn describe(steps: &[Step]) -> String {
             }
             Step::Write { new: false, .. } => format!("{path} written"),
             Step::Link { new: false, .. } => format!("{path} linked"),
-            Step::SetOwner(..) => format!("owner of {path} set"),
+            Step::SetOwner(..) => format!("owner of {path} changed"),
             Step::SetMode(_, mode) => format!("mode of {path} set to {mode:04o}"),
         }
     });

@@ -30,7 +30,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let field = text(fields, "path").map(|_| "path");
         let message =
             format!("patterns are not expanded: this resource manages a file named `{path}`");
-        let help = "name each file, or purge their directory with `purge: true`";
+        let help = "declare one resource per file, or use `purge: true` on the directory";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
     // Warn only about quorate's own variables. A file may legitimately contain the template syntax

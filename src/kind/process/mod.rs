@@ -239,12 +239,12 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
     let program = &line.program;
     match error.kind() {
         ErrorKind::NotFound => format!(
-            "cannot run `{line}`: the program `{program}` is not found; install it, or give its \
+            "cannot run `{line}`: the program `{program}` was not found; install it, or give its \
              full path"
         ),
         ErrorKind::PermissionDenied if line.user.is_some() && line.cwd.is_some() => format!(
-            "cannot run `{line}`: its user has no permission to execute `{program}` or to \
-             enter {}; change the permissions, or name another directory",
+            "cannot run `{line}`: the configured `user` has no permission to execute `{program}` \
+             or to enter {}; change the permissions, or name another directory",
             line.cwd.as_deref().unwrap_or(Path::new("/")).display()
         ),
         ErrorKind::PermissionDenied => format!(

@@ -202,7 +202,7 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let name = text(&given[0])?;
     let filter = PIPES.iter().find(|one| Some(one.name) == name.as_deref() && one.needs == 0);
     if filter.is_none() && name.is_some() {
-        return Err(wrong("`map` takes the name of a filter that needs no arguments"));
+        return Err(wrong("`map` accepts only the name of a filter without required arguments"));
     }
     // The default must be a single text or number. With a list as the default, each further `map`
     // could multiply the size of the result.

@@ -90,7 +90,7 @@ fn unique<'a>(
             Entry::Occupied(first) => {
                 let twice = Diagnostic::error(spec.span, message(spec));
                 let twice = twice.with_related(first.get().span, "first here");
-                sink.add(twice.with_help("remove one of the two, or give it another name"));
+                sink.add(twice.with_help("remove or rename one of the two"));
             }
         }
     }

@@ -187,7 +187,7 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
     };
     match (&terms.to, to.map(|to| (to.span, &to.data))) {
         (_, None) => refuse(seal, "is missing", sink),
-        (HostSelector::Labels(_), Some((span, _))) => refuse(span, "selects labels", sink),
+        (HostSelector::Labels(_), Some((span, _))) => refuse(span, "selects hosts by label", sink),
         (HostSelector::Names(names), Some((span, _))) if names.is_empty() => {
             refuse(span, "is empty", sink);
         }
@@ -196,7 +196,7 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
                 // An invalid pattern was already reported.
                 let as_read = matches!(&item.data, Data::Scalar { text, .. } if text == name);
                 if as_read && HostName::parse(name).is_err() {
-                    refuse(item.span, &format!("has `{name}`"), sink);
+                    refuse(item.span, &format!("contains the pattern `{name}`"), sink);
                 }
             }
         }
@@ -226,8 +226,8 @@ mod tests {
         for (export, wanted) in [
             ("{seal: [content]}", hosts("is missing")),
             ("{to: [], seal: [content]}", hosts("is empty")),
-            ("{to: {labels: {role: lb}}, seal: [content]}", hosts("selects labels")),
-            ("{to: [lb1, \"lb*\"], seal: [content]}", hosts("has `lb*`")),
+            ("{to: {labels: {role: lb}}, seal: [content]}", hosts("selects hosts by label")),
+            ("{to: [lb1, \"lb*\"], seal: [content]}", hosts("contains the pattern `lb*`")),
             (
                 "{to: [lb1], seal: [mode]}",
                 "field `mode` of kind `file` cannot be sealed, because its value can appear in \

@@ -92,7 +92,7 @@ impl Draft {
             }
             "limit" => self.rate = scalar::rate(name, value, sink).map(|rate| (rate, value.span)),
             "burst" => {
-                let help = "write the number of runs allowed before `limit` applies";
+                let help = "write how many runs can start before `limit` applies";
                 let found = number(name, value, U32, help, sink).and_then(|n| n.try_into().ok());
                 self.burst_refused = found.is_none();
                 self.burst = found.map(|burst| (burst, value.span));
@@ -114,8 +114,8 @@ impl Draft {
             };
             let found = Diagnostic::error(span, format!("{said} would delay every run forever"));
             sink.add(found.with_help(
-                "set `burst` to the number of runs allowed before `limit` \
-                 applies, for example `burst: 1`",
+                "set `burst` to the number of runs that can start before `limit` applies, for \
+                 example `burst: 1`",
             ));
         }
         self.meta

@@ -21,7 +21,7 @@ pub(crate) fn read(
     sink: &mut Findings,
 ) -> BTreeMap<String, ReceiveSpec> {
     let mut found = BTreeMap::new();
-    let shape = "of fields, each with `kind`, `name` and `key` of the sent value";
+    let shape = "from field names to `{kind: KIND, name: NAME, key: KEY}`";
     for Entry { key, value } in expect::map(value, "`recv`", shape, sink).unwrap_or_default() {
         let field = kind.fields().iter().find(|field| field.name == &*key.text);
         if field.is_none() {
@@ -123,7 +123,7 @@ fn fits(kind: &Kind, field: &FieldDef, sender: &Sender<'_>, sink: &mut Findings)
         return true;
     }
     let message = format!(
-        "field `{}` of `{}` takes {}, but the sent value `{}` of `{}` is {}",
+        "field `{}` of kind `{}` takes {}, but the value `{}` that kind `{}` sends is {}",
         field.name,
         kind.name(),
         words(field.ty),
@@ -139,11 +139,11 @@ fn fits(kind: &Kind, field: &FieldDef, sender: &Sender<'_>, sink: &mut Findings)
 
 fn words(ty: FieldType) -> &'static str {
     match ty {
-        FieldType::Str => "a text",
+        FieldType::Str => "a string",
         FieldType::Bool => "true or false",
         FieldType::Int => "a whole number",
-        FieldType::StrList => "a list of texts",
-        FieldType::StrMap => "a map of texts",
+        FieldType::StrList => "a list of strings",
+        FieldType::StrMap => "a map of strings",
     }
 }
 

@@ -242,12 +242,12 @@ impl Draft {
 fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     let (name, kind_name) = (&*key.text, kind.name());
     if name == "pollint" || (name == "state" && kind_name == "exec") {
-        let message = format!("`{name}` has no effect in `{kind_name}`, as in mgmt");
+        let message = format!("`{name}` has no effect in kind `{kind_name}` (mgmt ignores it too)");
         sink.add(Diagnostic::warning(key.span, message).with_help("remove it"));
         return false;
     }
     if unsupported::field(kind_name, name) {
-        let message = format!("`{name}` of `{kind_name}` is not supported yet");
+        let message = format!("field `{name}` of kind `{kind_name}` is not supported yet");
         sink.add(Diagnostic::error(key.span, message).with_help("remove it"));
         return false;
     }

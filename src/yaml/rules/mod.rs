@@ -121,8 +121,8 @@ fn superseded(rules: &[CollectRule], sink: &mut Findings) {
             );
             let found = Diagnostic::warning(*span, message).with_related(at, "this rule");
             sink.add(found.with_help(
-                "rules with only `kind` and `pattern` select by kind alone; \
-                 keep one such rule per kind",
+                "`pattern` sets the target directory and does not select exports; keep one \
+                 short-form rule per kind",
             ));
         }
     }
@@ -167,8 +167,10 @@ fn check_kind(
 ) -> Option<()> {
     let kind = expect::kind(kinds, &format!("{rule}: "), name, span, sink)?;
     if kind.power() == Power::Powerful {
-        let message =
-            format!("this rule has no effect: exports of the kind `{name}` need `allow: [power]`");
+        let message = format!(
+            "this rule has no effect: collecting kind `{name}` needs a rule with `allow: \
+                 [power]`"
+        );
         sink.add(Diagnostic::warning(span, message).with_help("remove the rule"));
     }
     Some(())

@@ -35,7 +35,7 @@ fn rules(root: &Node, sink: &mut Findings) -> Option<Vec<PolicyRule>> {
     for Entry { key, value } in entries {
         match key.text.as_ref() {
             "rules" => {
-                let items = expect::list(value, "`rules`", "of `allow:` and `deny:`", sink);
+                let items = expect::list(value, "`rules`", "of `allow:` and `deny:` rules", sink);
                 found = Some(items.iter().filter_map(|item| rule(item, sink)).collect());
             }
             "comment" => {}

@@ -172,8 +172,10 @@ impl<'a> Reader<'a> {
             "notify" => rule.notify = self.references(key, value),
             "gather" => self.gather(rule, value),
             "pattern" => {
-                let message =
-                    format!("{lead}: `pattern` cannot be combined with keys other than `kind`");
+                let message = format!(
+                    "{lead}: a rule with `pattern` can have only the keys `kind` and \
+                         `pattern`"
+                );
                 self.sink.add(Diagnostic::error(at, message).with_help("use `into` or `within`"));
             }
             _ => {
@@ -207,7 +209,7 @@ impl<'a> Reader<'a> {
             Some(other) => {
                 self.say(
                     value.span,
-                    format!("`gone` must be forget, freeze or remove, not `{other}`"),
+                    format!("`gone` must be `forget`, `freeze` or `remove`, not `{other}`"),
                 );
             }
         }
@@ -293,7 +295,7 @@ impl<'a> Reader<'a> {
                 Some("hold") | None => {}
                 Some("newest") => rule.conflict = Conflict::Newest,
                 Some(other) => {
-                    let words = "`conflict` must be hold, newest or {prefer: [HOST]}";
+                    let words = "`conflict` must be `hold`, `newest` or `{prefer: [HOST]}`";
                     self.say(value.span, format!("{words}, not `{other}`"));
                 }
             },
@@ -327,7 +329,7 @@ impl<'a> Reader<'a> {
             }
         }
         if expect.max.is_some_and(|max| max < expect.min) {
-            self.say(value.span, "`max` is below `min`");
+            self.say(value.span, "`max` must not be less than `min`");
         }
         rule.expect = expect;
     }
@@ -430,7 +432,7 @@ impl<'a> Reader<'a> {
         };
         let max = max.unwrap_or_else(|| quiet.saturating_mul(Wait::TIMES).min(Wait::MAX));
         if max < quiet {
-            self.say(value.span, "`max` is below `quiet`");
+            self.say(value.span, "`max` must not be shorter than `quiet`");
         }
         Some(Wait { quiet, max })
     }
@@ -441,10 +443,10 @@ impl<'a> Reader<'a> {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());
         if has("take") && has("drop") {
-            self.say(rule.span, "`take` and `drop` exclude each other; keep one");
+            self.say(rule.span, "`take` and `drop` cannot be used together; keep one");
         }
         if rule.into.is_some() && rule.set.contains_key("path") {
-            self.say(rule.span, "`into` and `set.path` exclude each other; keep one");
+            self.say(rule.span, "`into` and `set.path` cannot be used together; keep one");
         }
         if (rule.gone != Gone::Forget || has("expect") || has("wait")) && !has("rule") {
             let text = "`gone`, `expect` and `wait` need a rule with a name; add `rule: NAME`";
@@ -501,7 +503,7 @@ impl<'a> Reader<'a> {
         let advice = format!("set {keys}, or start `{fields}.{place}` with a fixed directory");
         self.say(
             rule.span,
-            format!("the rule must limit where it writes a `{}`; {advice}", kind.name()),
+            format!("the rule must limit the paths of its `{}` resources; {advice}", kind.name()),
         );
     }
 

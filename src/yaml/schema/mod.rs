@@ -19,7 +19,8 @@ const META: [(&str, &str, &str); 12] = [
     (
         "autoedge",
         "bool",
-        "add automatic edges, which run a managed directory before the paths in it; default: true",
+        "add automatic edges, so that a managed directory is applied before the paths in it; \
+         default: true",
     ),
     (
         "autogroup",

@@ -75,7 +75,7 @@ pub(super) fn term(key: &str) -> Value {
     match key {
         "to" => reference("hosts", "hosts that may collect the export; default: all; `[]`: none"),
         "channel" => reference("text", "the channel to publish in; default: `default`"),
-        "as" => reference("text", "the published name, as a template"),
+        "as" => reference("text", "a template for the name under which the resource is exported"),
         "labels" => {
             json!({"$ref": "#/$defs/map", "description": "labels that collect rules can select by"})
         }
@@ -133,9 +133,10 @@ fn rule_key(key: &str) -> Value {
         "self" => json!({"enum": ["include", "exclude", "only", null],
             "description": "whether to select this host's own exports; default: `include`"}),
         "where" => reference("where", "conditions that exports must meet"),
-        "final" => {
-            reference("bool", "later rules skip the exports that this rule selects; default: true")
-        }
+        "final" => reference(
+            "bool",
+            "if true, later rules skip the exports that this rule selects; default: true",
+        ),
         "take" => reference("texts", "exported fields to keep; all others are dropped"),
         "drop" => reference("texts", "exported fields to drop"),
         "as" => {
@@ -148,7 +149,9 @@ fn rule_key(key: &str) -> Value {
             "the directory for collected files; it replaces the directory in the exported path",
         ),
         "set" => reference("set", "fields to set; string values are templates"),
-        "unset" => reference("texts", "fields to remove"),
+        "unset" => {
+            reference("texts", "fields to remove after `take`, `drop` and `set` have been applied")
+        }
         "meta" => reference("meta", "meta parameters of the collected resources"),
         "within" => reference(
             "text",
@@ -177,8 +180,8 @@ fn rule_key(key: &str) -> Value {
                     "description": "the largest allowed sudden drop in the number of exports, \
                         such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
-                    "description": "how long to keep the previous exports after a drop larger \
-                         than `max_drop`; default: `10m`"}),
+                    "description": "how long to keep the previous exports after their number has \
+                         fallen by more than `max_drop`; default: `10m`"}),
                 "min" => reference("int", "the minimum number of exports"),
                 _ => reference("int", "the maximum number of exports"),
             };

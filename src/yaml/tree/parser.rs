@@ -41,10 +41,10 @@ pub(crate) struct Document {
 pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("the file is larger than {} MiB", TEXT_BYTES_MAX >> 20);
-        sink.add(
-            Diagnostic::error(START, message)
-                .with_help("give each host its own file, or move large contents to `source` files"),
-        );
+        sink.add(Diagnostic::error(START, message).with_help(
+            "give each host its own graph file, or move large content to separate \
+                     files and use `source`",
+        ));
         return None;
     }
     plain_document(text).or_else(|| parsed_document(text, sink))
@@ -351,7 +351,8 @@ impl<'a> Builder<'a> {
                                 accept(text, *plain, node.span, seen, self.sink)
                             }
                             _ => {
-                                let message = format!("a key must be a text, not {}", node.what());
+                                let message =
+                                    format!("a key must be a string, not {}", node.what());
                                 self.sink.add(Diagnostic::error(node.span, message));
                                 NextValue::Refused
                             }

@@ -241,7 +241,7 @@ mod tests {
             ("content: *.x", "5: a value cannot begin with `*`; put it in quotes: \"*.x\""),
             (
                 "owner: {{ name }}",
-                "5: `owner` takes a text, not a map; put it in quotes: \"{{ name }}\"",
+                "5: `owner` takes a string, not a map; put it in quotes: \"{{ name }}\"",
             ),
             (
                 "content: -H \"Accept: text\" u",

@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches; this also updates the text that is
-        /// shown in place of wildcards
+        /// Record all output again, even if it still matches. This also updates the text that a
+        /// page shows where the expected output has the wildcard `[..]`
         #[arg(long)]
         fresh: bool,
     },

@@ -105,12 +105,13 @@ pub(crate) enum Verb {
     Node(NodeVerb),
     #[command(flatten)]
     Cut(CutVerb),
-    /// List the faults that were injected
+    /// List the current faults: network faults, and stopped or paused nodes
     Faults,
     /// Save the data of a cluster to a file, or start a cluster from such a file
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Remove a cluster; its data is kept only if it was started with `up --persist`
+    /// Remove a cluster and its data; the data is kept if you started the cluster with `up
+    /// --persist`
     Down {
         /// Remove all clusters that `cargo xtask` has created
         #[arg(long)]
@@ -123,8 +124,8 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters left behind by commands that were killed
     Gc {
-        /// Minimum age for removing a cluster whose creating command might still be running, for
-        /// example on another machine
+        /// If `gc` cannot tell whether the command that created a cluster still runs (for example
+        /// on another machine), remove the cluster only after it has reached this age
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -175,7 +176,8 @@ pub(crate) struct Shape {
     /// Private /24 subnet for the nodes [default: a free subnet in 10.91.0.0/16]
     #[arg(long, value_name = "CIDR", value_parser = addresses::parse_subnet)]
     pub(crate) subnet: Option<[u8; 3]>,
-    /// Publish the client port of node n on PORT + n [default: a free port range]
+    /// Publish the nodes' client ports on this machine: h1 on PORT + 1, h2 on PORT + 2, and so on
+    /// [default: a free port range]
     #[arg(long, value_name = "PORT", value_parser = addresses::parse_ports)]
     #[arg(conflicts_with = "internal")]
     pub(crate) publish_base: Option<u16>,
@@ -304,7 +306,7 @@ pub(crate) struct Logs {
     /// Show only the logs of this node; may be repeated
     #[arg(long, value_name = "H")]
     pub(crate) node: Vec<String>,
-    /// Show only lines that are no older than this, such as 30s or 2m
+    /// Show only lines newer than this age, such as 30s or 2m
     #[arg(long, value_parser = humantime::parse_duration)]
     pub(crate) since: Option<Duration>,
     /// Show only lines that match this regular expression
@@ -320,7 +322,7 @@ pub(crate) struct Logs {
                   several nodes, exits with 1 if the command failed on all nodes, and with 8 \
                   if it failed on some.")]
 pub(crate) struct Exec {
-    /// The node; separate several with commas
+    /// The nodes to run the command in; separate several with commas
     #[arg(required_unless_present = "all")]
     pub(crate) node: Option<String>,
     /// Run the command in every node
@@ -339,10 +341,10 @@ pub(crate) struct Exec {
 Examples:
   cargo xtask cluster deploy examples/deploy/site
   cargo xtask cluster deploy examples/deploy/site --on h1 --message 'new motd'
-  cargo xtask cluster exec h1 -- quorate deploy status   show each node's deploy
+  cargo xtask cluster exec h1 -- quorate deploy status   which deploy runs where
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
-Start the nodes with `cargo xtask cluster up --deploy DIR`, or they will ignore deploys.
+Nodes accept deploys only if you started them with `cargo xtask cluster up --deploy DIR`.
 Exits with the exit code of `quorate deploy`.")]
 pub(crate) struct Deploy {
     /// The directory or single graph file to deploy
@@ -465,7 +467,7 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         manner: ResizeArgs,
     },
-    /// Make nodes leave the cluster, then delete them and their data
+    /// Remove nodes from the cluster, then delete them and their data
     Rm {
         /// The nodes
         #[arg(value_name = "H", required = true)]

@@ -58,7 +58,7 @@ pub(super) fn read(page: &str) -> Tables {
         let Some(inner) = line.trim().strip_prefix('|') else { continue };
         let cells: Vec<&str> = inner.split('|').map(str::trim).collect();
         let names = quoted(cells[0]);
-        if heading.contains("owns a library") {
+        if heading.contains("may use each library") {
             let owners = owners_in(cells.get(1).unwrap_or(&""));
             tables.owners.extend(names.into_iter().map(|name| (name, owners.clone())));
             continue;
@@ -197,7 +197,7 @@ mod tests {
 | `b::deep` | x | all above | - |
 ## Modules: `xtask/src/`
 | `tool` | x | - | - |
-## Who owns a library
+## Which modules may use each library
 | `petgraph` | `b`, xtask `tool` |
 ";
 

@@ -68,7 +68,7 @@ fn nothing_goes(seen: &DecisionInput) -> Option<String> {
         return Some("the voters have no leader at the moment".into());
     }
     let (kind, host) = seen.ticket.as_ref()?;
-    Some(format!("waits for another membership change to finish ({} {host})", kind.doing()))
+    Some(format!("waiting for another membership change to finish ({} {host})", kind.doing()))
 }
 
 fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
@@ -111,10 +111,10 @@ fn of_barred(barred: &UnusableReason) -> String {
             format!("failed to join {times} ({why}); will retry after a delay")
         }
         UnusableReason::Excluded(excluded) => excluded.why().into(),
-        UnusableReason::Resting => "has asked for a delay before it joins".into(),
+        UnusableReason::Resting => "is waiting before it joins: its agent requested a delay".into(),
         UnusableReason::Leaving => "is leaving the cluster".into(),
         UnusableReason::Version { has, oldest } => {
-            format!("has etcd {has}, which cannot join a cluster with etcd {oldest}")
+            format!("has etcd {has}, which cannot join a cluster that runs etcd {oldest}")
         }
         UnusableReason::Address { host } => {
             format!("has the same peer URL as the member on {host}")
@@ -137,7 +137,8 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
             .into();
     }
     if !seen.can_promote() {
-        return "cannot become a voter yet: too few voters answer for the larger quorum".into();
+        return "cannot become a voter yet: with one more voter, too few voters would answer for a \
+             quorum".into();
     }
     if learner.stable {
         "waits for its turn to become a voter".into()
@@ -163,21 +164,23 @@ fn of_voter(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     }
     let reason = match cannot_go(seen, voter) {
         Some(reason) => reason,
-        None => "waits for its turn".into(),
+        None => "members are removed one at a time".into(),
     };
     Some(format!("{wish} yet: {reason}"))
 }
 
 fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
     if let Some(reason) = nothing_goes(seen) {
-        return format!("is dead: {reason}");
+        return format!("is dead, and cannot be replaced yet: {reason}");
     }
     if let Some(learner) = seen.learners.iter().find(|l| l.lost.is_none()) {
         return format!("is dead; {} is joining to replace it", learner.host);
     }
     match (seen.usable().next(), cannot_go(seen, voter)) {
         (Some(_), _) => "is dead, and will be replaced".into(),
-        (None, Some(reason)) => format!("is dead, and no other host can replace it: {reason}"),
+        (None, Some(reason)) => {
+            format!("is dead; no other host can replace it, and it cannot be removed: {reason}")
+        }
         (None, None) => "is dead, and no other host can replace it".into(),
     }
 }

@@ -43,8 +43,8 @@ pub(super) const DISK_LOST: &str = "disk-lost";
 const LATE: &str = "this host's etcd did not find a leader in time";
 const TAKEN_BACK: &str = "the controller cancelled the join";
 const STAYS_OUT: &str = "this member was removed from the cluster and does not rejoin \
-    (--no-rejoin); its old data is in archive/; start the agent without this flag to join as a \
-    new member";
+     (--no-rejoin); its old data is in archive/; to join as a new member, start the agent \
+     without --no-rejoin";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {

@@ -333,9 +333,9 @@ fn tell(why: &str, follows: Follows) {
     match follows {
         Follows::CreateAgain => tracing::warn!("{why}; creating the cluster again from scratch"),
         Follows::AskAgain => tracing::warn!("{why}; asking to join again"),
-        Follows::Volunteer => tracing::warn!("{why}; offering to become a member again"),
+        Follows::Volunteer => tracing::warn!("{why}; this host becomes a spare and can join again"),
         Follows::GiveUp => {
-            tracing::error!("{why}; this host will offer to rejoin as a new member");
+            tracing::error!("{why}; this host will try to rejoin as a new member");
         }
     }
 }

@@ -97,8 +97,8 @@ fn known(agent: &Context) -> Vec<Url> {
 /// timeouts there.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
-        what: "cannot join the cluster using state directory",
-        path: agent.folder.path().into(),
+        what: "cannot join the cluster",
+        path: std::path::PathBuf::new(),
         source: std::io::Error::other(why),
     };
     let (lists, revision) =
@@ -110,7 +110,7 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
         None => adopt::record(agent).await,
     };
     let record = record.ok_or_else(|| {
-        unknown("no quorate cluster has been created in the seeds' etcd yet".into())
+        unknown("the seeds run etcd, but no quorate cluster has been created there yet".into())
     })?;
     let cluster = agent.endpoints.expected();
     let identity = agent.folder.identity();

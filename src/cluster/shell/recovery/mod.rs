@@ -154,8 +154,9 @@ async fn survey(
     let secured = others.clone().flat_map(|one| &one.client).any(|url| url.starts_with("https"));
     if secured && from.is_none() && !super::tls::given(folder.path()).cert.exists() {
         return Err(Failure::Failed(format!(
-            "cannot ask the other voters whether a quorum is possible: state directory {} has no \
-             certificate to connect to them; to recover without asking, pass --from {}",
+            "cannot ask the other voters whether a quorum is possible: connecting to them needs a \
+             certificate, but state directory {} has none; to recover without asking, pass \
+             --from {}",
             folder.path().display(),
             identity.hostname
         )));

@@ -171,7 +171,9 @@ async fn explain(agent: &Context) -> Served {
     };
     let explanation = Explanation::last(&records).ok_or_else(|| {
         Answer::Refused(
-            "no explanation yet: no controller has seen the whole cluster; try again later".into(),
+            "no explanation yet: the controller has not read the state of the whole cluster; try \
+             again later"
+                .into(),
         )
     })?;
     Ok(Answer::Explain(Box::new(explanation)))

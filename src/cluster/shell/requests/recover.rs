@@ -70,7 +70,8 @@ async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let own = view.members.iter().find(|one| one.host == agent.host);
     let Some(own) = own else {
         return Err(format!(
-            "{} is not a member and has no data to recover from; recover on one of {}",
+            "{} is not a member and has no data to recover from; recover on one of these hosts: \
+             {}",
             agent.host,
             view.voters().map(|one| one.host.as_str()).collect::<Vec<_>>().join(", ")
         ));

@@ -279,15 +279,13 @@ fn agent(
     folder: Arc<state_folder::StateFolder>,
     (endpoints, rpc, tls, orders): StartContext,
 ) -> Result<Arc<Context>, StartError> {
-    let system = |what, source| StartError::Io { what, path: folder.path().into(), source };
+    let system = |what, source| StartError::Io { what, path: std::path::PathBuf::new(), source };
     let starter = match &config.child_program {
         Some(path) => path.clone(),
-        None => std::env::current_exe().map_err(|e| {
-            system("cannot find the path of the quorate program; state directory", e)
-        })?,
+        None => std::env::current_exe()
+            .map_err(|e| system("cannot find the path of the quorate program", e))?,
     };
-    let spawner = process::Spawner::start()
-        .map_err(|e| system("cannot start a thread; state directory", e))?;
+    let spawner = process::Spawner::start().map_err(|e| system("cannot start a thread", e))?;
     let (program, missing) = match server {
         Server::Etcd(program) => (Some(program), None),
         Server::Never => (None, None),

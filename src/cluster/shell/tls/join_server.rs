@@ -61,7 +61,7 @@ pub(super) async fn serve(agent: &Arc<Context>) {
             listeners.spawn(listen(Arc::clone(agent), at, Arc::clone(&refusals)));
         }
     }
-    tracing::info!(urls = %agent.listen.join.join(", "), "issuing certificates to new hosts");
+    tracing::info!(urls = %agent.listen.join.join(", "), "listening for join requests");
     while listeners.join_next().await.is_some() {}
 }
 

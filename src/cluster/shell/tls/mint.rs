@@ -51,8 +51,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
 ) -> Result<NewToken, String> {
     let file = folder(state).join(AUTHORITY_CERT);
     let authority = std::fs::read(&file).map_err(|_| {
-        "this cluster has no CA of its own: it was created without https:// addresses, or its \
-         certificates come from files"
+        "this cluster has no CA of its own: it was created without https:// URLs, or it uses \
+         certificates from --cert-file"
             .to_owned()
     })?;
     // While the CA is being replaced, the file lists the issuing CA first.

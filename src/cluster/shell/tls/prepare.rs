@@ -77,7 +77,7 @@ fn of_files(credentials: &mut Credentials, addresses: &Addresses) -> Result<(), 
         Plan::ClientFiles(trust) => trust.authority.clone(),
         Plan::Plain | Plan::Authority => return Ok(()),
     };
-    credentials.trusted = format!("those in --trusted-ca-file {}", authority.display());
+    credentials.trusted = format!("the CAs in --trusted-ca-file {}", authority.display());
     warn_of_end(&material, now_seconds());
     credentials.take(material);
     Ok(())

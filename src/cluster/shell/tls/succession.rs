@@ -77,7 +77,7 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
             tls.set_next(key).map_err(|why| why.to_string())?;
         }
         trusted.push((new.clone(), record.certificate.clone()));
-        tracing::warn!(requested_by = %record.by, "trusting a new CA of this cluster");
+        tracing::warn!(requested_by = %record.by, "this host now also trusts the cluster's new CA");
         tls.trust(&trusted)?;
     }
     if record.stage >= Stage::Issue {
@@ -221,9 +221,11 @@ impl Credentials {
 pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Result<View, String> {
     let tls = &agent.tls;
     if !tls.by_authority() {
-        return Err("this cluster has no CA of its own: its certificates come from files, or it \
-                    has none"
-            .into());
+        return Err(
+            "this cluster has no CA of its own: it uses certificates from --cert-file, or \
+             it does not use TLS"
+                .into(),
+        );
     }
     let found = record(agent).await?;
     let next = match (step, found) {

@@ -186,7 +186,8 @@ fn path_outside_pattern_directory_is_refused() {
     for (given, path) in cases {
         let exports = [export("h1", "a", given), export("h1", "b", &[("path", "/tmp/b")])];
         let collection = collect(&exports, &[rule("file", "/tmp/mgmtA/")]);
-        let wanted = format!("XC04 file[a] from h1: {path} leads outside /tmp/mgmtA/; not applied");
+        let wanted =
+            format!("XC04 file[a] from h1: the path {path} is outside /tmp/mgmtA/; not applied");
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(collection.held[0].code, ReasonCode::Xc04);
         assert_eq!(paths(&collection), ["/tmp/mgmtA/b"]);
@@ -232,8 +233,8 @@ fn legacy_rule_refuses_powerful_kinds() {
         let collection =
             collect(&[exec(from), export("h1", "/tmp/x", &[])], &[plain("exec"), plain("file")]);
         let wanted = format!(
-            "XC06 exec[x] from {from}: exec needs `allow: [power]`, which only the full form of a \
-             rule can set; not applied"
+            "XC06 exec[x] from {from}: exec needs `allow: [power]`, but short-form rules do not \
+             support `allow`; not applied"
         );
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(ids(&collection), ["file[/tmp/x]"]);
@@ -315,7 +316,10 @@ fn legacy_rule_holds_two_exports_of_one_path() {
         (export("h1", "a", &[("path", "/srv/x")]), export("h2", "b", &[("path", "/srv//x")]));
     let collection = collect(&[b.clone(), a.clone()], &[plain("file")]);
     assert!(collection.resources.is_empty());
-    assert_eq!(collection.messages, ["XC03 file[a], file[b]: same path /srv/x; no change applied"]);
+    assert_eq!(
+        collection.messages,
+        ["XC03 file[a], file[b]: same path (/srv/x); no change applied"]
+    );
     assert_eq!(collection.held.len(), 2);
 
     let me = host("lb1");
@@ -326,7 +330,7 @@ fn legacy_rule_holds_two_exports_of_one_path() {
     let local = local(vec![spec("a", &[("path", "/srv/x")], None)]);
     let collection = run(&[b], &[plain("file")], &me, &local, &[]);
     assert!(collection.resources.is_empty());
-    let wanted = "XC03 file[b]: same path /srv/x as local file[a]; not applied";
+    let wanted = "XC03 file[b]: same path (/srv/x) as the local resource file[a]; not applied";
     assert_eq!(collection.messages, [wanted]);
 }
 
@@ -347,7 +351,7 @@ fn unknown_kind_field_or_record_holds_only_itself() {
     let wanted = [
         "XC07 file[a] from h1: unknown field colour; not applied",
         "XC07 file[b] from h1: field content must be text, not a list; not applied",
-        "XC07 file[e] from h1: the record has no fields; not applied",
+        "XC07 file[e] from h1: invalid export in the store: the record has no fields; not applied",
         "XC12 file[d] from h1: cannot read record version 9; ignored",
         "XC12 warp[c] from h1: unknown kind; ignored",
     ];
@@ -462,9 +466,9 @@ fn legacy_rule_refuses_reading_or_removing_local_files() {
         collection.messages,
         [
             "XC06 file[/x/d/] from h1: `recurse` can remove files on this host, so it needs \
-             `allow: [remove]`, which only the full form of a rule can set; not applied",
+             `allow: [remove]`, but short-form rules do not support `allow`; not applied",
             "XC06 file[/x/f] from h1: `source` reads files on this host, so it needs `allow: \
-             [local-source]`, which only the full form of a rule can set; not applied",
+             [local-source]`, but short-form rules do not support `allow`; not applied",
         ]
     );
 }

@@ -85,7 +85,7 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(kept.resources, good.resources);
     assert_eq!(
         kept.messages,
-        ["XC08 rule r: found 1 export, expected at least 2; keeping the last 2"]
+        ["XC08 rule r: found 1 export, expected at least 2; keeping the previous set of 2"]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -108,7 +108,7 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC08 rule r: found 2 exports, expected at most 1; keeping the last 1"]
+        ["XC08 rule r: found 2 exports, expected at most 1; keeping the previous set of 1"]
     );
 }
 
@@ -121,7 +121,10 @@ fn frozen_resource_stays_after_withdrawal() {
     site.exports.push(file("web2", "other", "/etc/a"));
     let found = site.run();
     assert_eq!(ids(&found), ["file[a]"], "a frozen resource keeps its target");
-    assert_eq!(found.messages, ["XC03 file[a], file[other]: same path /etc/a; no change applied"]);
+    assert_eq!(
+        found.messages,
+        ["XC03 file[a], file[other]: same path (/etc/a); no change applied"]
+    );
     let mut site = files(vec![file("web1", "a", "/etc/a")], &["rule: r"]);
     site.previous = site.run().resources;
     site.exports.clear();
@@ -242,7 +245,8 @@ fn gather_error_names_the_first_export_that_causes_it() {
     let template = "{% for e in exports %}{{ e.labels.role }}{% endfor %}";
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
-            "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied (rule r)",
+            "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied (rule \
+             r)",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
@@ -275,8 +279,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule r: found 1 export, expected at least 50 % of the earlier 5; \
-         keeping the last 5";
+    let wanted = "XC08 rule r: found 1 export, expected at least 50 % of the previous number (5); \
+         keeping the previous set of 5";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

@@ -386,7 +386,7 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     agent.hears(&[]);
     let found = agent.at(2);
     assert_eq!(found.resources, before.resources);
-    let held = "XC08 rule r: found 0 exports, expected at least 1; keeping the last 1";
+    let held = "XC08 rule r: found 0 exports, expected at least 1; keeping the previous set of 1";
     assert_eq!(found.messages, [held]);
 }
 

@@ -176,8 +176,8 @@ fn exporter_cannot_set_mode_of_rules_directory() {
             let found = site(vec![out], rule).run();
             let name = field.0;
             let wanted = format!(
-                "XC04 file[a] from h1: an export cannot set the {name} of the rule's directory \
-                 /etc/a/; not applied"
+                "XC04 file[a] from h1: an export cannot set the {name} of /etc/a/, which is the \
+                 rule's target directory; not applied"
             );
             assert!(
                 found.resources.is_empty() && found.messages[0].starts_with(&wanted),
@@ -198,7 +198,7 @@ fn into_replaces_directory_as_legacy_pattern_does() {
     assert_eq!(paths, wanted.map(|last| format!("/tmp/mgmtA/{last}")));
     let out = export("h1", "file[a]", &[], &[("basename", "../../etc/cron.d/x")]);
     let found = site(vec![out], "collect:\n- {rule: r, kind: file, into: /tmp/mgmtA/}\n").run();
-    let wanted = "XC04 file[a] from h1: /tmp/mgmtA/../../etc/cron.d/x leads outside /tmp/mgmtA/; \
-        not applied (rule r)";
+    let wanted = "XC04 file[a] from h1: the path /tmp/mgmtA/../../etc/cron.d/x is outside \
+         /tmp/mgmtA/; not applied (rule r)";
     assert_eq!(found.messages, [wanted]);
 }

@@ -11,8 +11,8 @@ fn exec() -> Export {
 
 #[test]
 fn rule_for_files_needs_a_directory() {
-    let wanted = ["XC10 rule r: the rule must limit where it writes a `file`; set `within` or \
-        `into`, or start `set.path` with a fixed directory"];
+    let wanted = ["XC10 rule r: the rule must limit the paths of its `file` resources; set \
+         `within` or `into`, or start `set.path` with a fixed directory"];
     assert_eq!(mistakes("collect:\n- {rule: r, kind: file}\n"), wanted);
     let open = "collect:\n- {rule: r, kind: file, set: {path: \"/{{ name }}\"}}\n";
     assert_eq!(mistakes(open), wanted, "the root directory does not confine a path");
@@ -20,7 +20,10 @@ fn rule_for_files_needs_a_directory() {
         program(&format!("collect:\n- {{rule: r, kind: file, {good}}}\n"));
     }
     let both = "collect:\n- {rule: r, kind: file, into: /srv/, set: {path: /srv/x}}\n";
-    assert_eq!(mistakes(both), ["XC10 rule r: `into` and `set.path` exclude each other; keep one"]);
+    assert_eq!(
+        mistakes(both),
+        ["XC10 rule r: `into` and `set.path` cannot be used together; keep one"]
+    );
 }
 
 #[test]
@@ -28,15 +31,15 @@ fn advice_for_a_missing_directory_fits_the_rule() {
     for (rule, advice) in [
         (
             "kind: line, allow: [power], where: {host: h1}",
-            "`line`; set `within`, or start `set.file`",
+            "`line` resources; set `within`, or start `set.file`",
         ),
         (
             "kind: kv, gather: {kind: file, name: up}",
-            "`file`; set `within`, or start `gather.path`",
+            "`file` resources; set `within`, or start `gather.path`",
         ),
     ] {
         let wanted = format!(
-            "XC10 rule r: the rule must limit where it writes a {advice} with a fixed directory"
+            "XC10 rule r: the rule must limit the paths of its {advice} with a fixed directory"
         );
         assert_eq!(mistakes(&format!("collect:\n- {{rule: r, {rule}}}\n")), [wanted]);
     }

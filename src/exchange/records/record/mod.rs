@@ -441,7 +441,10 @@ impl Body {
 
     /// The placeholder content for an export whose body this host has not fetched.
     pub fn unread(&self) -> Content {
-        Content::Unknown(format!("a body of {} bytes that was not fetched", self.size))
+        Content::Unknown(format!(
+            "the export's data ({} bytes), which this host has not fetched",
+            self.size
+        ))
     }
 }
 
@@ -546,7 +549,7 @@ impl Seal {
             return broken("the encrypted fields of the record are missing");
         };
         if fields.keys().any(|name| self.fields.contains(name)) {
-            return broken("the record has the same field both encrypted and in plain text");
+            return broken("a field of the record is both encrypted and in plain text");
         }
         Content::Sealed(Arc::new(Sealed { open: fields, seal: self.clone(), bytes }))
     }

@@ -80,7 +80,7 @@ fn each_mistake_is_named_where_it_stands() {
         ("{text: {kind: thing, name: a}}", 18, "`recv.text` has no `key`"),
         ("{text: a}", 18, "`recv.text` must be a map"),
         ("[a]", 11, "`recv` must be a map"),
-        ("{text: {kind: [a], name: a, key: text}}", 25, "`kind` takes a text"),
+        ("{text: {kind: [a], name: a, key: text}}", 25, "`kind` takes a string"),
     ];
     for (recv, column, message) in table {
         let found = refused(&file(recv));
@@ -95,8 +95,8 @@ fn a_value_of_another_type_than_the_field_is_refused() {
     let found = refused(&file("{number: {kind: thing, name: a, key: text}}"));
     assert_eq!(
         found[0].message,
-        "field `number` of `thing` takes a whole number, but the sent value `text` of `thing` is \
-         a text"
+        "field `number` of kind `thing` takes a whole number, but the value `text` that kind \
+         `thing` sends is a string"
     );
 }
 

@@ -104,14 +104,14 @@ fn fields(part: &str, schema: &str) -> Result<Vec<String>, String> {
     };
     let mut lines = Vec::new();
     let mut add = |name: &str, field: &Value| {
-        if let Some(meaning) = field["description"].as_str() {
-            lines.push(format!("{name}\t{}\t{meaning}", form(field, definitions)));
-        }
+        let meaning = field["description"].as_str().unwrap_or_default();
+        lines.push(format!("{name}\t{}\t{meaning}", form(field, definitions)));
     };
     for (name, field) in maps(definition).into_iter().flatten() {
         if own(name) && field["deprecated"] != Value::Bool(true) {
             add(name, field);
-            for (key, nested) in maps(field).into_iter().flatten() {
+            let keys = maps(field).into_iter().flatten();
+            for (key, nested) in keys.filter(|(_, nested)| nested["description"].is_string()) {
                 add(&format!("{name}.{key}"), nested);
             }
         }

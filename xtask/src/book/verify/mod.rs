@@ -37,7 +37,8 @@ pub(crate) struct Options {
     /// Run only this chapter; may be given several times
     #[arg(long, value_name = "NAME")]
     pub(crate) chapter: Vec<String>,
-    /// Run only the chapter that contains this block, and stop after the block
+    /// Run only the chapter that contains this code block, and stop after the block; `cargo xtask
+    /// book list` shows the IDs
     #[arg(long, value_name = "ID")]
     pub(crate) block: Option<String>,
     /// Run only the chapter that contains this block, and ignore the output of earlier blocks

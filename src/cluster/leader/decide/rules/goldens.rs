@@ -96,7 +96,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
             "s stays a spare: 4 voters would tolerate no more failures than 3 voters; with one \
              more host, the cluster grows to 5 voters",
         ),
-        (outcome(seen(3), busy), "s waits for another membership change to finish (removing h9)"),
+        (outcome(seen(3), busy), "s waiting for another membership change to finish (removing h9)"),
         (
             outcome(seen(3), lost),
             "s no quorum: 1 of 3 voters answer\nh2 does not answer\n\
@@ -125,12 +125,12 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(1), with(UnusableReason::Resting)),
-            "s has asked for a delay before it joins",
+            "s is waiting before it joins: its agent requested a delay",
         ),
         (outcome(seen(1), with(UnusableReason::Leaving)), "s is leaving the cluster"),
         (
             outcome(seen(1), with(UnusableReason::Version { has: old, oldest: new })),
-            "s has etcd 3.4.23, which cannot join a cluster with etcd 3.5.30",
+            "s has etcd 3.4.23, which cannot join a cluster that runs etcd 3.5.30",
         ),
         (
             outcome(seen(1), with(UnusableReason::Address { host: "h1".into() })),
@@ -234,7 +234,7 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
                 leaves(s, 1);
                 leaves(s, 2);
             }),
-            "remove 2: requested\nh3 cannot leave yet: waits for its turn",
+            "remove 2: requested\nh3 cannot leave yet: members are removed one at a time",
         ),
     ] {
         assert_eq!(got, want);
@@ -248,7 +248,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (outcome(seen(3), |s| dies(s, 2)), "h3 is dead, and no other host can replace it"),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
-            "h3 is dead, and no other host can replace it: the cluster keeps at least 3 voters",
+            "h3 is dead; no other host can replace it, and it cannot be removed: the cluster \
+             keeps at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -269,7 +270,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 dies(s, 2);
                 s.ticket = Some((ChangeKind::Add, "h9".into()));
             }),
-            "h3 is dead: waits for another membership change to finish (adding h9)",
+            "h3 is dead, and cannot be replaced yet: waiting for another membership change to \
+             finish (adding h9)",
         ),
         (
             outcome(seen(3), |s| {
