@@ -28,6 +28,7 @@ use anyhow::{Context, bail};
 use clap::ValueEnum;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use self::clients::Store;
 use self::deploys::Attempt;
@@ -292,7 +293,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     }
     let work = store.work();
     let start = tokio::time::Instant::now();
-    let (refused, mut attempts) = trouble(cluster, start, events).await?;
+    let mut requests = JoinSet::new();
+    let (refused, mut attempts) = trouble(cluster, start, events, &mut requests).await?;
     tokio::time::sleep_until(start + args.over).await;
     if args.tls {
         // Heal the network first, because new nodes need a token, and creating a token needs a
@@ -301,6 +303,12 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
         // Start all stopped nodes, because `up` below fails if a node has exited. Ignore the exit
         // code: `start` fails if no node is stopped.
         verb(cluster, &["start", "--all"]).await?;
+        // A request cannot end while its node is paused.
+        verb(cluster, &["unpause", "--all"]).await?;
+    }
+    // Wait for all requests, so that none of them replaces the final deploy.
+    for request in requests.join_all().await {
+        request?;
     }
     let text = exported_notes::text("after", seed);
     let last = attempts.iter().map(|one| one.number).max().unwrap_or_default() + 1;
@@ -363,10 +371,14 @@ async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Res
 
 /// Runs each event at its scheduled time. Returns the attempted deploys and the network faults that
 /// this machine does not support.
+///
+/// Deploys and rollbacks continue in `requests`. Without a quorum they wait for the store, which
+/// must not delay the next event.
 async fn trouble(
     cluster: &str,
     start: tokio::time::Instant,
     events: &[Event],
+    requests: &mut JoinSet<anyhow::Result<()>>,
 ) -> anyhow::Result<(Vec<(Kind, String)>, Vec<Attempt>)> {
     let (mut refused, mut attempts) = (Vec::new(), vec![Attempt { number: 0, on: None }]);
     for Event { at, action } in events {
@@ -374,12 +386,14 @@ async fn trouble(
         if let Action::Deploy(number, on) = action {
             attempts.push(Attempt { number: *number, on: *on });
             let site = deploys::directory(&format!("deploy {number}"), *number)?;
-            let (path, node) = (site.path().display().to_string(), on.map(|n| format!("h{n}")));
-            let mut words = vec!["deploy", &path, "--wait", "0"];
-            words.extend(node.iter().flat_map(|node| ["--on", node]));
-            // Without a quorum or a running node, nothing is deployed. The schedule continues
-            // anyway.
-            verb(cluster, &words).await?;
+            let path = site.path().display().to_string();
+            let mut words = ["deploy", &path, "--wait", "0"].map(str::to_owned).to_vec();
+            words.extend(on.iter().flat_map(|n| ["--on".to_owned(), format!("h{n}")]));
+            requests.spawn(request(cluster.to_owned(), words, Some(site)));
+            continue;
+        }
+        if matches!(action, Action::Rollback(_)) {
+            requests.spawn(request(cluster.to_owned(), words(action), None));
             continue;
         }
         let patient = matches!(action, Action::Join(_) | Action::Pause(_));
@@ -387,7 +401,7 @@ async fn trouble(
         let (exit, text) = insist(cluster, &words(action), within).await?;
         match (exit, action.kind()) {
             // Without a quorum, the size cannot be changed. The schedule continues anyway.
-            (0, _) | (_, Some(Kind::Size | Kind::Rollback)) => {}
+            (0, _) | (_, Some(Kind::Size)) => {}
             (NO_EFFECT, Some(kind @ (Kind::Loss | Kind::Delay | Kind::Rate))) => {
                 refused.push((kind, text.trim().trim_start_matches("error: ").to_owned()));
             }
@@ -395,6 +409,16 @@ async fn trouble(
         }
     }
     Ok((refused, attempts))
+}
+
+/// Runs a deploy or a rollback, and keeps the deployed directory until it has ended. The exit code
+/// is ignored, because the command fails without a quorum or a running node.
+async fn request(
+    cluster: String,
+    words: Vec<String>,
+    _directory: Option<tempfile::TempDir>,
+) -> anyhow::Result<()> {
+    verb(&cluster, &words).await.map(drop)
 }
 
 /// Reads the versions of quorate, etcd and the kernel, and the number of processors.

@@ -31,10 +31,27 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
     // `--resume` does not repeat a finished schedule. It writes the report from the stored result.
     let page = folder.path().join("page.md");
     let text = chaos(&["--resume", "--report", page.to_str().unwrap()]);
-    assert!(text.starts_with("already run: 1 of 1, "), "{text}");
+    assert!(text.starts_with("1 of 1 schedules have already run; "), "{text}");
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 1);
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.contains("**1 of 1 schedules passed all checks.**"), "{page}");
+}
+
+/// Seed 17 kills all nodes after 3 s. Five of its deploys and rollbacks then find no quorum, and
+/// each of them waits 10 s for the store.
+#[test]
+fn engine_requests_without_a_quorum_do_not_delay_the_repair() {
+    if !engine_there("chaos") {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("history");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
+    command.args(["chaos", "--tls", "--seeds", "17", "--for", "20s", "--history"]).arg(&file);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let line: Value = serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
+    assert!(line["gap_ms"].as_u64().is_some_and(|gap| gap < 50_000), "{line}");
 }
 
 #[test]
