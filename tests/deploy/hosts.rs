@@ -30,6 +30,21 @@ fn offline_host_applies_only_the_newest_deploy() {
 }
 
 #[test]
+fn status_check_fails_for_failed_and_offline_hosts() {
+    let mut cluster = Cluster::before_second_deploy();
+    cluster.ask(&["status", "--check"]).exits(0);
+    cluster.also_runs(&[("h2", "/bin/false")]);
+    cluster.deploy(&[]).exits(6);
+    cluster.ask(&["status"]).exits(0);
+    cluster.ask(&["status", "--check"]).exits(6).says("1 resource failed");
+    cluster.ask(&["rollback"]).exits(0);
+    cluster.ask(&["status", "--check"]).exits(0);
+    assert_eq!(cluster.agents.remove("h3").unwrap().stop(Signal::SIGTERM, LONG).0, 0);
+    cluster.until("h3 is offline", |states| states["h3"] == "offline");
+    cluster.ask(&["status", "--check"]).exits(6).says("h3        offline");
+}
+
+#[test]
 fn deploy_to_one_host_leaves_the_others_unchanged() {
     let mut cluster = Cluster::new();
     cluster.manages(&["motd"]);

@@ -67,6 +67,22 @@ const READ_EXIT_CODES: &str = "\
 Exit codes: 0 the command succeeded, even if hosts have failures; 1 the command failed; 2 invalid \
 command line; 130 interrupted.";
 
+const STATUS_HELP: &str = "\
+Examples:
+  quorate deploy status          show the current state of each host
+  quorate deploy status --check  also report problems in the exit code
+
+JSON output:
+  {\"v\": 1, \"newest\": {\"id\", \"record\"}, \"hosts\": [{\"host\", \"state\", \"text\"}]}
+  state  converged, busy, failed, rejected, offline,
+         kept (the host runs a deploy that is no longer in the store),
+         silent (the host has not reported yet),
+         own-file (the host runs its own graph file),
+         too-old (the host needs a newer quorate)
+
+Exit codes: 0 the command succeeded; 1 the command failed; 2 invalid command line; 6 --check found \
+a problem; 130 interrupted.";
+
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
 #[command(
@@ -160,10 +176,11 @@ enum Verb {
         connection: Connection,
     },
     /// Show which deploy each host runs
-    #[command(after_help = format!(
-        "Examples:\n  quorate deploy status --json\n\n{READ_EXIT_CODES}"
-    ))]
+    #[command(after_help = STATUS_HELP)]
     Status {
+        /// Exit with 6 if a host is offline, has failures, or does not run its deploy yet
+        #[arg(long)]
+        check: bool,
         /// Print one JSON document
         #[arg(long)]
         json: bool,
@@ -265,9 +282,11 @@ async fn answer(args: Args) -> Answer {
         Some(Verb::Plan { directory, on, json, connection }) => {
             plan(&directory, &on, json, &connection.open().await?).await
         }
-        Some(Verb::Status { json, connection }) => {
+        Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
-            Ok((show::status(&known, json), 0))
+            let is_unwell = |state: &HostState| state.is_bad() || *state == HostState::Offline;
+            let fails = check && known.states().values().any(is_unwell);
+            Ok((show::status(&known, json), if fails { EXIT_HOSTS } else { 0 }))
         }
         Some(Verb::List { json, connection }) => {
             let deploys = read_deploys(&*connection.open().await?.store).await?;

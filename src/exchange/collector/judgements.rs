@@ -10,7 +10,7 @@ use super::{Candidate, CompiledRule, Context, Rule, Trace, legacy_rule, rule, tr
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Content, Export, HeldExport, ReasonCode};
 use crate::kind;
-use crate::matching::is_among;
+use crate::matching::{ThisHost, is_among};
 use crate::spec::rule::Own;
 
 /// The result of the rules for one export, before conflicts with other exports are resolved.
@@ -80,6 +80,8 @@ impl Judgements {
 pub(super) struct Sorted<'a> {
     pub(super) candidates: Vec<Candidate>,
     pub(super) held: Vec<HeldExport>,
+    /// The sealed exports whose `to` does not include this host. They are not in `held`.
+    pub(super) sealed_for_others: Vec<HeldExport>,
     /// How many exports each rule selected.
     pub(super) counts: Vec<usize>,
     /// The exports that each rule gathers.
@@ -91,29 +93,31 @@ impl<'a> Sorted<'a> {
     /// uses the earlier verdicts in `waiting`.
     pub(super) fn of(
         rules: usize,
+        me: &ThisHost,
         judged: &'a [Judged],
         waiting: &'a BTreeMap<usize, Vec<Judged>>,
     ) -> Self {
         let mut sorted = Sorted {
             candidates: Vec::new(),
             held: Vec::new(),
+            sealed_for_others: Vec::new(),
             counts: vec![0; rules],
             gathered: vec![Vec::new(); rules],
         };
         for (export, verdicts) in judged {
             let now = |one: &&Verdict| one.rule().is_none_or(|at| !waiting.contains_key(&at));
-            verdicts.iter().filter(now).for_each(|verdict| sorted.take(export, verdict));
+            verdicts.iter().filter(now).for_each(|verdict| sorted.take(me, export, verdict));
         }
         for (rule, taken) in waiting {
             for (export, verdicts) in taken {
                 let mine = |one: &&Verdict| one.rule() == Some(*rule);
-                verdicts.iter().filter(mine).for_each(|verdict| sorted.take(export, verdict));
+                verdicts.iter().filter(mine).for_each(|verdict| sorted.take(me, export, verdict));
             }
         }
         sorted
     }
 
-    fn take(&mut self, export: &'a Export, verdict: &Verdict) {
+    fn take(&mut self, me: &ThisHost, export: &'a Export, verdict: &Verdict) {
         match verdict {
             Verdict::Taken(at, candidate) => {
                 self.counts[*at] += 1;
@@ -123,7 +127,12 @@ impl<'a> Sorted<'a> {
                 self.counts[*at] += 1;
                 self.gathered[*at].push(export);
             }
-            Verdict::Held(reason) => self.held.push(reason.clone()),
+            Verdict::Held(reason) => match &export.content {
+                Content::Sealed(_) if !is_among(&export.to, &me.host, &me.labels) => {
+                    self.sealed_for_others.push(reason.clone());
+                }
+                _ => self.held.push(reason.clone()),
+            },
         }
     }
 }

@@ -365,14 +365,18 @@ impl Context<'_> {
             return Collection { resources, edges, messages, is_withheld, ..Collection::default() };
         }
         let waiting = holds.waiting(self, judged);
-        let sorted = Sorted::of(self.rules.all.len(), judged, &waiting);
-        let Sorted { mut candidates, mut held, counts, gathered } = sorted;
+        let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &waiting);
+        let Sorted { mut candidates, held: ours, sealed_for_others, counts, gathered } = sorted;
+        // Exports for other hosts come first, so that they are easy to skip: they must not prevent
+        // a removal on this host.
+        let (others, mut held) = (sealed_for_others.len(), sealed_for_others);
+        held.extend(ours);
         gather::all(self, gathered, &mut candidates, &mut held);
         let short = holds.expect(self, &counts, &mut candidates, &mut messages);
         hold::freeze(self, &held, &mut candidates);
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
-        removal::remove(self, &held, pending_removals, &mut resources);
+        removal::remove(self, &held[others..], pending_removals, &mut resources);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();
         messages.extend(held.iter().map(|reason| reason.message.clone()));

@@ -155,16 +155,17 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
+    // If the rule renames, the resource could come from any export of this kind and host.
     let its = |held: &&HeldExport| {
-        held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
+        let may_match = held.id == one.id || (rule.renames() && held.id.kind() == one.id.kind());
+        may_match && held.from.iter().any(|host| one.from.contains(host))
     };
     for held in held.iter().filter(its) {
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
-            // The resource could come from this export even if their names differ, because the rule
-            // may have renamed it. Do not remove a resource just because an `allow` entry or a
-            // decryption key is missing.
+            // Do not remove a resource just because an `allow` entry or a decryption key is
+            // missing.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
             // The export is not meant for this host any more.
             ReasonCode::Xc14 => {}

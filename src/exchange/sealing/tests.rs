@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::exchange::collector::{Collector, Input, trace};
+use crate::exchange::collector::{Collector, Input, KnownExports, trace};
 use crate::exchange::records::record::{Decoded, Life, Record, decode, encode};
 use crate::exchange::{Collection, Content};
 use crate::yaml;
@@ -120,6 +120,42 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     }
     let legacy = collect(&me("lb1", Some(1)), one, "{kind: file, pattern: /srv/}");
     assert_eq!(text(&legacy, "content").as_deref(), Some(SECRET));
+}
+
+/// Whether lb1 removes the file of a sealed export when web1 exports `then` instead.
+fn is_removed(then: &[WantedExport], key_then: u8, rest_of_rule: &str) -> bool {
+    let rule =
+        format!("rule: r, kind: file, within: /, gone: remove, allow: [remove]{rest_of_rule}");
+    let program = yaml::parse(&format!("graph: g\ncollect:\n- {{{rule}}}\n")).0.unwrap();
+    let (program, site) = (Arc::new(program), Arc::default());
+    let step = |me: &ThisHost, wanted: &[WantedExport], applied| {
+        let exports: Vec<_> = wanted.iter().map(|one| Arc::new(export(&sealed(one)))).collect();
+        let input = Input { applied, ..Input::new(&program, me, &site, &exports) };
+        let known = KnownExports { now: true, once: true };
+        Collector::default().step(Duration::ZERO, Input { known, ..input }).resources
+    };
+    let applied = step(&me("lb1", Some(1)), &[wanted(&["lb1"])], &[]);
+    assert_eq!(applied.len(), 1);
+    step(&me("lb1", Some(key_then)), then, &applied).iter().any(|one| one.gone)
+}
+
+const RENAMED: &str = ", as: {name: \"{{ host }}-{{ name }}\"}";
+
+#[test]
+fn secret_for_another_host_does_not_prevent_a_removal() {
+    let other = [WantedExport { name: "other".to_owned(), ..wanted(&["lb2"]) }];
+    assert!(is_removed(&other, 1, "") && is_removed(&other, 1, RENAMED));
+}
+
+#[test]
+fn secret_is_removed_from_a_former_recipient() {
+    assert!(is_removed(&[wanted(&["lb2"])], 1, "") && is_removed(&[wanted(&["lb2"])], 1, RENAMED));
+}
+
+#[test]
+fn secret_stays_on_a_host_that_lost_its_key() {
+    assert!(!is_removed(&[wanted(&["lb1"])], 3, ""));
+    assert!(!is_removed(&[wanted(&["lb1"])], 3, RENAMED));
 }
 
 #[test]

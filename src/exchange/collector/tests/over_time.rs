@@ -212,6 +212,19 @@ fn held_export_is_not_removed() {
 }
 
 #[test]
+fn held_export_does_not_prevent_the_removal_of_another() {
+    let forbidden = export("web1", "file[b]", &[], &[("path", "/srv/b"), ("source", "/etc/x")]);
+    let broken = Export { content: Content::Broken("torn".to_owned()), ..forbidden.clone() };
+    for other in [forbidden, broken] {
+        let mut site = files(vec![file("web1", "a", "/srv/a")], &[REMOVES]);
+        site.previous = site.run().resources;
+        site.exports = vec![other];
+        let found = site.run();
+        assert_eq!(state(&found, "a").as_deref(), Some("absent"), "{:?}", found.messages);
+    }
+}
+
+#[test]
 fn resource_outside_edited_rule_is_not_removed() {
     let mut site = files(vec![file("web1", "a", "/srv/a")], &[REMOVES]);
     site.previous = site.run().resources;
