@@ -250,8 +250,8 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout_no_exit: bool,
-    /// When nothing has changed for this many seconds, log that the host has converged; to exit
-    /// then, add --converged-exit
+    /// Log that the host has converged after this many seconds without changes; add
+    /// --converged-exit to also exit
     #[arg(
         long,
         global = true,

@@ -24,6 +24,13 @@ Examples:
   quorate status --watch         show the state again after each change
   quorate status --json --watch  print one line of JSON after each change
 
+Main keys of the JSON output:
+  host, role, converged (true or false), health (ok or degraded), messages
+  graph      name, file, error (why the graph file was rejected)
+  resources  a list; each has id, state, error, blocked_by, outcome (what the
+             last run changed or would have changed), from (exporting hosts)
+  state      pending, running, ok, would-change, failed or blocked
+
 Exit codes: 0 healthy; 1 no agent is running, a resource failed or is blocked, an export is not \
 applied or not published, or the graph file was rejected; 2 invalid command line. With --watch: \
 0 after \

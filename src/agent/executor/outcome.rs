@@ -11,13 +11,39 @@ use crate::ident::ResourceId;
 use crate::kind::{self, Outcome, Withheld};
 use crate::spec::Fields;
 
-/// Describes a change that was not made, because of `--noop` for example.
+/// The words that end the description of a step, such as `content written`.
+const STEP_VERBS: [&str; 11] = [
+    "added",
+    "changed",
+    "created",
+    "executed",
+    "linked",
+    "refreshed",
+    "removed",
+    "replaced",
+    "sent",
+    "set",
+    "written",
+];
+
+/// Describes a change that was not made, because of `--noop` for example. `what` is a list of
+/// steps, or the reason why the resource cannot be checked yet.
 fn planned(what: &str) -> String {
-    if let Some(command) = what.strip_suffix("` executed") {
-        return format!("{command}` would be executed");
+    let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
+    match steps.filter(|_| !what.contains("; ")) {
+        Some(steps) => steps.join(", "),
+        None if what.starts_with("removed ") => format!("would be {what}"),
+        None => format!("would be changed: {what}"),
     }
-    let follows_be = ["created", "removed", "refreshed"].iter().any(|one| what.starts_with(one));
-    if follows_be { format!("would be {what}") } else { format!("would be changed: {what}") }
+}
+
+/// Turns `content written` into `content would be written`. `None` if the text is not a step.
+fn planned_step(step: &str) -> Option<String> {
+    if let Some((subject, value)) = step.rsplit_once(" set to ") {
+        return Some(format!("{subject} would be set to {value}"));
+    }
+    let (subject, verb) = step.split_at(step.rfind(' ').map_or(0, |space| space + 1));
+    STEP_VERBS.contains(&verb).then(|| format!("{subject}would be {verb}"))
 }
 
 impl Executor {
@@ -109,6 +135,31 @@ impl Executor {
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();
         if now && self.awaited.removals.remove(&vertex.resource) {
             self.news.removed.push(vertex.resource.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn planned_change_does_not_read_as_if_it_had_happened() {
+        for (what, wanted) in [
+            ("created", "would be created"),
+            ("`touch` executed", "`touch` would be executed"),
+            ("removed with all its content", "would be removed with all its content"),
+            ("a removed, my set removed", "a would be removed, my set would be removed"),
+            (
+                "content written, mode set to 0644 (was 0600)",
+                "content would be written, mode would be set to 0644 (was 0600)",
+            ),
+            (
+                "there is no user; have it added",
+                "would be changed: there is no user; have it added",
+            ),
+        ] {
+            assert_eq!(planned(what), wanted);
         }
     }
 }

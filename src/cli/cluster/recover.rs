@@ -29,7 +29,8 @@ Run this command on one host only, and only if you cannot start the lost hosts a
 command \
 fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
 etcd data is copied to archive/ in the state directory. If other hosts are running or come back \
-later, they rejoin automatically. After --snapshot, they do not: run `quorate cluster rejoin` on \
+later, they rejoin automatically. With --snapshot, they do not rejoin automatically: run \
+`quorate cluster rejoin` on \
 each of them. If this \
 host's agent is running, the command restarts it.";
 
@@ -43,8 +44,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Use the local data even if another host has newer data; as a confirmation, HOST must be the
-    /// name of the local host
+    /// Use this host's data even if another host has newer data; to confirm, give this host's name
+    /// as HOST
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
     /// New peer URLs of this host; not needed if the agent is running

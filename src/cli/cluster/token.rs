@@ -23,8 +23,8 @@ Examples:
                          deploy from that machine
 
 The token identifies the cluster's CA, and the joining host trusts only this CA. The joining \
-host requests its certificate from a host given in --seeds. It connects to that host's client \
-port plus 2, normally 2381. To use another port, set --join-port on all hosts.";
+host requests its certificate from a host given in --seeds. The port for this request is the \
+seed's client port + 2, normally 2381. To use another port, set --join-port on all hosts.";
 
 /// Arguments of `cluster token`.
 #[derive(clap::Args)]
@@ -43,7 +43,7 @@ pub(super) struct Args {
     /// example behind NAT
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
-    /// Create a token that lets a machine without an agent run `quorate deploy`
+    /// Create a token for running `quorate deploy` on a machine that has no agent
     #[arg(long, conflicts_with = "shared")]
     deployer: bool,
     /// Print one JSON document

@@ -112,8 +112,8 @@ struct Submit {
     on: Vec<String>,
     /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
-    /// Each value says how many of the online hosts have the deploy after that step, as a number or
-    /// a percentage. The value includes the hosts of earlier steps. The command selects hosts in
+    /// Each value is a number or a percentage of the online hosts. It says how many hosts have the
+    /// deploy after that step, including the hosts of earlier steps. The command selects hosts in
     /// the order of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
@@ -127,8 +127,8 @@ struct Submit {
     /// Deploy even if the same content was rolled back earlier, or a host rejected it
     #[arg(long)]
     again: bool,
-    /// Deploy only if the newest existing deploy has this number; 0 means that no deploy may exist
-    /// yet
+    /// Deploy only if the newest existing deploy has this number; with 0, deploy only if there are
+    /// no deploys yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }
@@ -284,8 +284,9 @@ async fn answer(args: Args) -> Answer {
         }
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
-            let is_unwell = |state: &HostState| state.is_bad() || *state == HostState::Offline;
-            let fails = check && known.states().values().any(is_unwell);
+            let is_well =
+                |one: &HostState| matches!(one, HostState::Converged(_) | HostState::OwnFile);
+            let fails = check && !known.states().values().all(is_well);
             Ok((show::status(&known, json), if fails { EXIT_HOSTS } else { 0 }))
         }
         Some(Verb::List { json, connection }) => {

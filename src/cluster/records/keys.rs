@@ -320,7 +320,7 @@ pub struct ChangeRecord {
     pub by: String,
     /// Seconds since 1970, for display only.
     pub started: u64,
-    /// The reason, as text for people.
+    /// The reason, as text. A controller also recognises a failed join by this text.
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]

@@ -61,8 +61,8 @@ pub(super) fn one_per_kind<'a>(
         if let Some(MergedRule { pattern: Some(pattern), .. }) = merged.get(kind) {
             let code = ReasonCode::Xc11;
             messages.push(format!(
-                "{code} several short-form rules for {kind} set `pattern`; only the last pattern \
-                 is used: {pattern}"
+                "{code} the short-form rules for {kind} differ in `pattern`; only the last \
+                 pattern is used: {pattern}"
             ));
         }
     }

@@ -155,10 +155,10 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // If the rule renames, the resource could come from any export of this kind and host.
+    // The resource could come from any export of this kind and host, because a rule may have
+    // renamed it. That rule may have been edited since.
     let its = |held: &&HeldExport| {
-        let may_match = held.id == one.id || (rule.renames() && held.id.kind() == one.id.kind());
-        may_match && held.from.iter().any(|host| one.from.contains(host))
+        held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
     for held in held.iter().filter(its) {
         match held.code {

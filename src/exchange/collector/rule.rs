@@ -84,11 +84,6 @@ impl CompiledRule {
         Arc::ptr_eq(&self.declared, rule) || same(rule)
     }
 
-    /// Whether the rule gives collected resources other names than their exports have.
-    pub(super) fn renames(&self) -> bool {
-        self.name.is_some()
-    }
-
     /// The text that names this rule at the end of a message.
     pub(super) fn suffix(&self) -> String {
         format!(" ({})", self.declared.label())

@@ -76,9 +76,7 @@ pub(super) fn term(key: &str) -> Value {
         "to" => reference("hosts", "hosts that may collect the export; default: all; `[]`: none"),
         "channel" => reference("text", "the channel to publish in; default: `default`"),
         "as" => reference("text", "a template for the name under which the resource is exported"),
-        "labels" => {
-            json!({"$ref": "#/$defs/map", "description": "labels that collect rules can select by"})
-        }
+        "labels" => reference("map", "labels for selecting this export in a collect rule"),
         "set" => {
             reference("set", "fields to change in the published copy; string values are templates")
         }

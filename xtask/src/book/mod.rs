@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches. This also updates the text that a
-        /// page shows where the expected output has the wildcard `[..]`
+        /// Record all output again, even if it still matches. This also updates the text that pages
+        /// show in place of the wildcard `[..]`
         #[arg(long)]
         fresh: bool,
     },

@@ -20,8 +20,9 @@ use crate::ui::Ui;
   cargo xtask package --out /tmp/packages
   sudo apt install ./target/package/quorate_*.deb
 
-The agent is built with all optimisations, which takes 5 to 10 minutes. The version ends with the
-time of the last commit, so apt treats the package of a later commit as an upgrade.")]
+The agent is built with all optimisations, which takes 5 to 10 minutes. The package's version \
+number includes the time of the last commit, so apt treats the package of a later commit as an \
+upgrade.")]
 pub(crate) struct Args {
     /// Directory for the packages [default: target/package]
     #[arg(long, value_name = "DIR")]

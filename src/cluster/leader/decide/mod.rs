@@ -80,14 +80,15 @@ pub enum RemovalReason {
 }
 
 impl RemovalReason {
-    /// Describes the reason for people.
+    /// Describes the reason for people. Do not reword the texts of [`Self::FAILURES`]: they are
+    /// stored with a change, and controllers of other versions compare them.
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
             RemovalReason::Gone => "the agent of the new member is not running",
             RemovalReason::Leaving => "requested",
             RemovalReason::Silent => "the new member did not become ready in time",
-            RemovalReason::Stuck => "the new member is not catching up with the leader",
+            RemovalReason::Stuck => "the new member does not catch up",
         }
     }
 

@@ -165,7 +165,10 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
-                tracing::warn!("cannot restrict peer connections to members: {why}");
+                tracing::warn!(
+                    "cannot save the setting that lets only members connect to the \
+                     peer port: {why}"
+                );
             }
         }
     };

@@ -212,16 +212,15 @@ fn held_export_is_not_removed() {
 }
 
 #[test]
-fn held_export_does_not_prevent_the_removal_of_another() {
-    let forbidden = export("web1", "file[b]", &[], &[("path", "/srv/b"), ("source", "/etc/x")]);
-    let broken = Export { content: Content::Broken("torn".to_owned()), ..forbidden.clone() };
-    for other in [forbidden, broken] {
-        let mut site = files(vec![file("web1", "a", "/srv/a")], &[REMOVES]);
-        site.previous = site.run().resources;
-        site.exports = vec![other];
-        let found = site.run();
-        assert_eq!(state(&found, "a").as_deref(), Some("absent"), "{:?}", found.messages);
-    }
+fn held_export_is_not_removed_after_its_rule_stops_renaming() {
+    let renames = format!("{REMOVES}, as: {{name: \"x-{{{{ name }}}}\"}}");
+    let mut site = files(vec![file("web1", "a", "/srv/a")], &[&renames]);
+    site.previous = site.run().resources;
+    let faulty = format!("{REMOVES}, set: {{mode: \"{{{{ labels.mode }}}}\"}}");
+    site.program = files(Vec::new(), &[&faulty]).program;
+    let found = site.run();
+    assert!(found.messages[0].starts_with("XC05 file[a]"), "{:?}", found.messages);
+    assert_eq!(found.resources, site.previous);
 }
 
 #[test]

@@ -26,7 +26,7 @@ use super::table::{self, Row};
 /// The options of `cargo xtask bench engine`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Options {
-    /// With `engine`: finish sooner by using fewer resources and fewer rounds
+    /// With `engine`: finish sooner by using smaller graphs and fewer rounds
     #[arg(long)]
     quick: bool,
     /// With `engine`: run only these scenarios, for example `S1,S7`

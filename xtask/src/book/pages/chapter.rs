@@ -179,7 +179,9 @@ fn setup(block: &Block) -> String {
     let lines: Vec<String> = match &block.action {
         Action::Console(console) => {
             let command = |command: &str| format!("$ {}", command.replace('\n', "\n> "));
-            console.steps.iter().map(|step| command(&step.command)).collect()
+            // A block that only stops a background command has an empty command.
+            let typed = console.steps.iter().filter(|step| !step.command.is_empty());
+            typed.map(|step| command(&step.command)).collect()
         }
         Action::File(shown) => {
             let to = shown.to.clone().unwrap_or_default();

@@ -206,6 +206,24 @@ fn background_command_shows_the_rest_when_stopped() {
 }
 
 #[test]
+fn hidden_stop_block_shows_no_empty_prompt() {
+    let chapter = good(
+        "```console {node=h1 id=a bg=agent every=1ms}\n$ quorate run\nready\n```\n\
+         ```console {node=h1 id=b stop=agent signal=TERM hide}\n```\n",
+    );
+    let stage = Fake::default()
+        .on("kill -TERM", &[(0, "0\nready")])
+        .on("cat /tmp/.book/agent.out", &[(0, "ready")]);
+    let seen = run(&chapter, &stage).seen;
+    let record = bless::record(&chapter, &seen, &ChapterRecord::default(), &files());
+    let rules = Rules::parse(RULES).expect("good");
+    let sources = Sources { record: &record, files: &files(), rules: &rules, stamp: None };
+    let page = chapter::page(&chapter, &sources).expect("renders");
+    let (_, hidden) = page.split_once("<details").expect("a hidden block");
+    assert!(!hidden.contains('$'), "{hidden}");
+}
+
+#[test]
 fn host_blocks_run_toolkit_commands_with_local_names() {
     let chapter = good(
         "```console {host id=a}\n$ cargo xtask cluster kill 'h 3'\nok\n```\n\

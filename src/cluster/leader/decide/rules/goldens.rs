@@ -182,14 +182,14 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(1), joins(lost(RemovalReason::Stuck))),
-            "remove 9: the new member is not catching up with the leader",
+            "remove 9: the new member does not catch up",
         ),
         (
             outcome(seen(1), |s| {
                 s.learners = vec![lost(RemovalReason::Stuck)];
                 s.ticket = Some((ChangeKind::Remove, "h9".into()));
             }),
-            "h9 will be removed: the new member is not catching up with the leader",
+            "h9 will be removed: the new member does not catch up",
         ),
     ] {
         assert_eq!(got, want);
