@@ -28,7 +28,7 @@ fn status_is_equal_on_all_hosts_and_explains_the_spare() {
         assert_eq!(said.code, 0, "{}", said.all());
         assert!(said.out.contains("\nnext       nothing\n"), "{}", said.out);
         assert!(
-            said.out.contains("3 of 3 up, quorum 2, desired 3, possible with the current hosts 3"),
+            said.out.contains("3 of 3 up, quorum 2, desired 3, 3 possible with the current hosts"),
             "{}",
             said.out
         );

@@ -99,7 +99,11 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let delay = ["delay", "h1", "50ms", "--to", "h2"];
     let text = demo.expect(0, &delay);
-    assert!(text.contains("h1 late by 50 ms from h2") && text.contains("answers took 5"), "{text}");
+    assert!(
+        text.contains("h1 receives packets delayed by 50 ms from h2")
+            && text.contains("answers took 5"),
+        "{text}"
+    );
     let (late, other) = (trips(&demo, "h2").0, trips(&demo, "h3").0);
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
