@@ -68,8 +68,8 @@ pub(crate) struct Plan {
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// Collected resources that the agent records for its next start. After that start, the agent
-    /// removes those that no host exports any more.
+    /// Collected resources that the agent records on disk. After a restart, the agent removes each
+    /// recorded resource that no host exports any more.
     pub(crate) pending_removals: Vec<Collected>,
 }
 

@@ -43,8 +43,8 @@ pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long an idle thread of Tokio's blocking pool lives. The end of a thread wakes the process,
-/// so a longer time would cause a wake-up long after the agent has converged.
+/// How long an idle thread of Tokio's blocking pool lives. The process wakes up when such a thread
+/// exits. This time is short, so that no wake-up occurs long after the agent has converged.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart waits for blocked tasks.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);

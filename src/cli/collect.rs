@@ -252,8 +252,8 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
-/// Applies the rules of a file to these exports. `proved` is the store revision since which etcd
-/// authentication has verified the writer of each export.
+/// Applies the rules of a file to these exports. `proved` is the store revision at which etcd
+/// authentication was enabled. etcd has verified the writer of each later export.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

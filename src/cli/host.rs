@@ -35,10 +35,18 @@ pub(super) struct Args {
     verb: Verb,
 }
 
+const LIST_HELP: &str = "\
+Examples:
+  quorate host list --json
+
+STATE is `present` if the host's agent is connected to the store, `gone` if it is not, or \
+`decommissioned`. A host that is gone stays in the list only while it has labels or exports. In \
+JSON, each host has the keys host, present, decommissioned, sealable, labels and exports.";
+
 #[derive(Subcommand)]
 enum Verb {
     /// List all hosts with their labels
-    #[command(after_help = format!("Examples:\n  quorate host list --json\n\n{EXIT_CODES}"))]
+    #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]
     List {
         /// Print one JSON document
         #[arg(long)]

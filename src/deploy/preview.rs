@@ -26,7 +26,7 @@ const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// rule expire.
 const WAITS_MAX: usize = 100;
 
-/// The input of a preview: the hosts that run deploys, the exports and the site settings.
+/// The input of a preview: the site settings, the exports, and the hosts that run deploys.
 #[derive(Clone, Debug, Default)]
 pub struct Scene {
     /// The export policy and the host labels.

@@ -209,8 +209,8 @@ pub(super) fn converge<'a>(
     Ok(Outcome::Changed(words))
 }
 
-/// A writer that fails as soon as the run is cancelled. The error stops a long write on the thread
-/// pool for blocking work.
+/// A writer that fails as soon as the run is cancelled. This lets a cancellation stop a long write
+/// that runs on the blocking pool.
 struct Guarded<'a, W> {
     to: W,
     cancel: &'a CancellationToken,

@@ -6,7 +6,8 @@ pub(super) fn without(line: &[u8]) -> &[u8] {
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Returns the line ending for a new line: the last line ending in the text, or else `\n`.
+/// Returns the line ending to use for an added line: the same as at the last line break in the
+/// text, or else `\n`.
 pub(super) fn of(text: &[u8]) -> &'static [u8] {
     let last = text.iter().rposition(|byte| *byte == b'\n');
     match last {

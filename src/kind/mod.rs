@@ -191,8 +191,8 @@ impl Kind {
         self.power
     }
 
-    /// The fields of a resource that undoes the given resource. The collecting host applies them
-    /// once, when no host exports the resource any more. `None` if the kind cannot be undone.
+    /// Returns the fields that undo a resource. The collecting host applies them once, when no host
+    /// exports that resource any more. `None` if the kind cannot be undone.
     pub fn inverse(&self, fields: &Fields) -> Option<Fields> {
         (self.inverse)(fields)
     }

@@ -120,7 +120,8 @@ fn deploy_of_missing_file_creates_no_state() {
     assert!(!host.state().exists(), "a refused line made a folder");
 }
 
-/// h2 is started with the state directory of h1. h1 must not flood its log, and h3 can still join.
+/// Starts h2 with h1's state directory. After h2 is rejected, h3 must still be able to join, and h1
+/// must not flood its log.
 #[test]
 fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let (h1, h2, h3) = (Host::new("h1"), Host::new("h2"), Host::new("h3"));

@@ -53,7 +53,7 @@ fn kill(host: &Host, agent: &mut Agent) {
     assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
 }
 
-/// Kills the agent of a separate host while it creates its own cluster.
+/// Starts an agent on a new host, and kills it while it creates a cluster.
 fn founds(after: Duration) {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);

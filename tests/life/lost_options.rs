@@ -1,5 +1,5 @@
-//! An agent that starts with a missing, changed, empty or additional option must never delete a
-//! file that the host managed or collected. The test takes the additional options from `quorate run
+//! An agent must never delete a managed or collected file, even if it starts with a missing,
+//! changed, empty or additional option. The test takes the additional options from `quorate run
 //! --help`.
 
 use std::fs;

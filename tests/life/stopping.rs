@@ -95,7 +95,8 @@ fn host_that_leaves_at_once_releases_its_name() {
         let seen = runtime.block_on(async { store(host).range(&key).await }).expect("an answer");
         seen.entries.into_iter().next().map(|entry| entry.value)
     };
-    // Read from the store, since a request to an agent makes it poll the cluster.
+    // Read from the store instead of asking the agent, because a request would make the agent poll
+    // the cluster.
     wait_with(
         LONG,
         || "three voters".into(),

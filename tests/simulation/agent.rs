@@ -203,7 +203,8 @@ impl Agent {
         &mut self.lease
     }
 
-    /// The requests that are needed now. `None` until the agent has seen its earlier writes.
+    /// The store requests that the agent must send now to publish its exports. `None` until the
+    /// agent has seen its earlier writes.
     pub(crate) fn publish(&mut self) -> Option<Wish> {
         if !self.complete || self.seen < self.written {
             return None;

@@ -23,7 +23,7 @@ pub(crate) fn etcd() -> PathBuf {
 /// The ports for tests. They are below the ephemeral range, so that an outgoing connection cannot
 /// take a port that etcd needs later.
 const PORTS: std::ops::Range<u16> = 10_000..32_700;
-/// Ports that one program reserves at a time.
+/// The number of ports that a test program reserves at a time.
 const BLOCK: u16 = 100;
 
 /// A block of ports that no other test program on this machine uses.

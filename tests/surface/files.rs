@@ -281,8 +281,8 @@ fn moved_file_is_created_again() {
     for _ in 0..20 {
         std::fs::write(site.path("d/f2"), "written").expect("a file");
     }
-    // Both files share one event queue, so this event arrives after the events of the unmanaged
-    // file.
+    // Both files share one event queue, so the agent sees the removal of `f1` after the writes to
+    // the unmanaged `f2`.
     std::fs::remove_file(site.path("d/f1")).expect("it was there");
     holds(&site, 5, "d/f1", "x");
     let after = runs(&site) - before;

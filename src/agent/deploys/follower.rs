@@ -173,8 +173,8 @@ impl Follower {
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
         // After a failed trial, the host returns to the saved deploy. So a deploy gets no trial if
-        // nothing is saved yet. A deploy that is not newer than the saved one gets no trial either,
-        // because returning could undo a rollback.
+        // nothing is saved yet. A deploy also needs a higher ID than the saved deploy to get a
+        // trial. Otherwise, a failed trial could restore a deploy that was rolled back.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {

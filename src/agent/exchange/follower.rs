@@ -79,9 +79,9 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// The newest version of the store that was known when this prefix was requested. If the answer
-    /// has an older version, the store may have been replaced. A version that was learned after the
-    /// request cannot be used for this check, because parallel reads can finish in any order.
+    /// The newest store version that the follower knew when it requested this prefix. If the answer
+    /// has an older version, the store may have been replaced. The check ignores versions that
+    /// arrive after the request, because parallel reads can finish in any order.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }

@@ -113,8 +113,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many exports in the store are outdated, because the new version is published only when
-    /// its resource runs.
+    /// How many exports in the store are outdated. An export stays outdated until its resource
+    /// runs.
     pub stays: usize,
     /// Problems such as `XE05 …`, or the changes that `--noop` prevents.
     pub messages: Vec<String>,

@@ -346,7 +346,7 @@ impl Publisher {
                     // Delay the "busy" record after a new deploy. Most deploys finish within the
                     // delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // Report immediately that the host is busy again.
+                    // No export has changed, so report immediately that the host is busy again.
                     Some(_) if before.exports == record.exports => now,
                     // Delay the report if an export has changed. Otherwise, all hosts would write a
                     // "busy" record at the same time, although most converge again before anybody

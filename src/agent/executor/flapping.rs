@@ -14,8 +14,8 @@ use crate::ident::ResourceId;
 /// If a resource runs again within this time after it changed something, the run counts as part of
 /// a conflict.
 const SOON: Duration = Duration::from_millis(200);
-/// Number of runs in a conflict that start without a delay. The number is high, so that a person
-/// who deletes a file repeatedly still gets immediate repairs.
+/// How many runs start without a delay at the beginning of a conflict. The number is high, so that
+/// a person who deletes a file repeatedly still gets immediate repairs.
 const FREE: u32 = 200;
 /// First delay. It doubles with each further run.
 const DELAY_MIN: Duration = Duration::from_millis(100);

@@ -47,7 +47,7 @@ pub(super) struct Executor {
     pub(super) runs: Runs,
     pub(super) clock: Clock,
     pub(super) counters: Counters,
-    /// Everything that runs need besides the graph.
+    /// Everything that a run needs in addition to the graph.
     pub(super) surroundings: RunSurroundings,
     sources: EventSources,
     received: ReceivedValues,
@@ -90,7 +90,8 @@ pub(super) fn since_1970() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Everything that runs need besides the graph. The other parts of the agent keep it up to date.
+/// Everything that a run needs in addition to the graph. The other parts of the agent keep it up to
+/// date.
 #[derive(Clone)]
 pub(super) struct RunSurroundings {
     pub(super) host: HostName,

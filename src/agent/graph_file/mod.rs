@@ -28,8 +28,8 @@ pub(super) struct GraphFile {
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// If the newest version of the file failed to compile, the digest of the exports that it was
-    /// compiled with.
+    /// The digest of the exports that the failed compilation used. Set only if the newest version
+    /// of the file does not compile.
     pub(super) refused_with: Option<String>,
     /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,

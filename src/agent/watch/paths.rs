@@ -439,8 +439,8 @@ impl PathRegistry {
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // An unreadable directory hides only changes to its own entries. The loop therefore
-                // clears this error if it finds a deeper directory that is watched.
+                // If a directory is unreadable, only changes to its direct entries are missed. The
+                // loop therefore clears this error if a deeper directory is watched.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),

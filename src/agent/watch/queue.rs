@@ -22,8 +22,8 @@ const EVENT_MAX: usize = 16 + 256;
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The first pause between reads. The agent's own runs can rename several files within this time.
-/// Without a pause, each rename would wake the agent needlessly.
+/// The length of the first pause between reads. During this pause, the agent's own runs can rename
+/// several files without waking the agent for each rename.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The longest pause between reads. It is reached when, for example, a process keeps writing to an

@@ -235,8 +235,8 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // The stage also fails if a selected host has not converged. Such a host may have gone
-            // offline before the stage began, and has not tested the deploy.
+            // The stage also fails if a selected host has not converged, because that host has not
+            // tested the deploy. For example, it may have gone offline before the stage began.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });

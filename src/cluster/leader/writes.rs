@@ -222,7 +222,7 @@ pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) 
     (!list.list.is_empty()).then_some(Txn { when, then })
 }
 
-/// Writes the explanation of the controller, for other hosts to show.
+/// Writes the controller's explanation, so that other hosts can show it.
 pub fn explanation(explanation: &Explanation, fence: LeaderClaim) -> Txn {
     Txn {
         when: vec![fence.holds()],

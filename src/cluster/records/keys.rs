@@ -29,7 +29,7 @@ pub fn size() -> String {
     format!("{PREFIX}size")
 }
 
-/// The key that the current controller holds.
+/// The key of the [`ControllerRecord`], which names the current controller.
 pub fn controller() -> String {
     format!("{PREFIX}controller")
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// The name in the certificate that the old CA issues for the new CA's key. With this certificate,
-/// the old CA vouches for the new CA. No host can request this name.
+/// The old CA vouches for the new CA by issuing a certificate for the new CA's key. That
+/// certificate contains this name. No host can request this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].

@@ -53,9 +53,8 @@ impl Token {
         Secret::new(format!("{}.{}.{}", self.id, self.secret.expose(), self.authority))
     }
 
-    /// Returns the record of a deployer token. The secret is hashed differently from that of a
-    /// host's join token. So an older agent that does not know deployer tokens cannot accept it as
-    /// a join token.
+    /// Returns the record of a deployer token. Deployer tokens and join tokens hash their secrets
+    /// differently. So an older agent cannot mistake a deployer token for a join token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }

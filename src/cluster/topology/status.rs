@@ -70,8 +70,8 @@ pub struct MemberView {
     /// The member answers with the right cluster ID and member ID, with or without a leader.
     #[serde(default)]
     pub answers: bool,
-    /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
-    /// for display.
+    /// When this host last saw a change in whether the member answers, in seconds since 1970. Used
+    /// only for display.
     #[serde(default)]
     pub since: u64,
     /// The member is the leader.

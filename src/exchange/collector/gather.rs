@@ -157,14 +157,15 @@ fn make(
     Ok((fields, built, target))
 }
 
-/// Finds the export that makes a template fail with `error`: the template works with all exports
-/// before it. `render` returns the template's error for the first exports of the list.
+/// Finds the first export that makes a template fail with `error`. `render` renders the template
+/// with a prefix of `exports` and returns the error, if any.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Only a missing value is the fault of one export, and `me` does not come from an export.
+    // Blame an export only if a value is undefined. Values under `me` describe this host, so no
+    // export is to blame for them.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

@@ -1,6 +1,6 @@
 //! Legacy rules: collect rules in mgmt's format. All rules for one resource kind are merged, and
-//! the last non-empty `pattern` wins. Unlike in mgmt, these rules cannot collect kinds such as
-//! `exec`, which run programs or change the system. They also reject paths outside the `pattern`
+//! the last non-empty `pattern` wins. Unlike in mgmt, these rules cannot collect kinds that run
+//! programs or change the system, such as `exec`. The rules also reject paths outside the `pattern`
 //! directory.
 
 use std::collections::{BTreeMap, BTreeSet};

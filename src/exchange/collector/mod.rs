@@ -367,8 +367,8 @@ impl Context<'_> {
         let waiting = holds.waiting(self, judged);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &waiting);
         let Sorted { mut candidates, held: ours, sealed_for_others, counts, gathered } = sorted;
-        // Exports for other hosts come first, so that they are easy to skip: they must not prevent
-        // a removal on this host.
+        // Put exports that are sealed for other hosts first in `held`, so that `removal::remove`
+        // can skip them. They must not prevent a removal on this host.
         let (others, mut held) = (sealed_for_others.len(), sealed_for_others);
         held.extend(ours);
         gather::all(self, gathered, &mut candidates, &mut held);

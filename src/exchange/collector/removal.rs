@@ -155,8 +155,8 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // The resource could come from any export of this kind and host, because a rule may have
-    // renamed it. That rule may have been edited since.
+    // Match exports by kind and host, not by name: a rule may have renamed the resource, and may
+    // have been edited since then.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };

@@ -118,7 +118,7 @@ impl CompiledRule {
 const PLACES: [&str; 2] = ["path", "file"];
 
 /// The directory that paths must stay in. If the rule has neither `within` nor `into`, this is the
-/// directory in the rule's path template before the first expression.
+/// fixed directory at the start of the rule's path template.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));

@@ -136,7 +136,7 @@ impl Host {
         }
     }
 
-    /// Removes all exports from the host's last complete set, except those in these topics.
+    /// Keeps only the exports of these topics in the host's last complete set.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));

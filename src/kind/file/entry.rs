@@ -329,8 +329,8 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 }
 
 /// Whether only root or the agent's user can write to a file with this owner and mode. Only then
-/// may the agent ignore the inotify event for its own rename. If another user can write to the
-/// file, ignoring the event could hide a write made just before the rename.
+/// may the agent ignore the inotify event that it causes by renaming the file into place.
+/// Otherwise, it could miss a write that another user made just before the rename.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)

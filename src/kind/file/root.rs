@@ -64,8 +64,8 @@ impl Root {
     }
 
     /// Removes a directory with all its content. If anything below it is a mount point, removes
-    /// nothing. To limit memory use, only the listings of the current directory and its parents are
-    /// kept.
+    /// nothing. To limit memory use, only the listings of the directory being visited and its
+    /// parents are kept.
     pub(in crate::kind) fn remove_tree(
         &mut self,
         path: &Path,

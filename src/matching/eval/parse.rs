@@ -101,7 +101,8 @@ impl Op {
     }
 }
 
-/// Shows names and item access as written. Any other expression is shown as `(..)`.
+/// Shows variable names and lookups such as `a.b` as written. Any other expression is shown as
+/// `(..)`.
 impl fmt::Display for Expr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

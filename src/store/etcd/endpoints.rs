@@ -138,7 +138,7 @@ impl Endpoints {
         urls
     }
 
-    /// Makes the first call use the first URL directly, without searching for a working member.
+    /// Tells the first call to use the first URL directly, without searching for a working member.
     /// This works only if the cluster ID is known. It saves two round trips, which matters for
     /// short CLI commands. If the first call fails, the usual search follows.
     pub(crate) fn prefer_first(&self) {
@@ -209,7 +209,7 @@ impl Endpoints {
         }
     }
 
-    /// Makes the next call open a new channel, which uses the current credentials.
+    /// Forces the next call to open a new channel, which uses the current credentials.
     pub fn reconnect(&self) {
         self.guard().active = None;
         self.changed.notify_waiters();

@@ -24,7 +24,7 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             if let Some(why) = wrong.first().filter(|_| wrong.len() == names.len()) {
                 return refuse(lead, why, value, sink);
             }
-            // Only warn about invalid names, because the valid names still apply.
+            // An invalid name is a warning and not an error, because the valid names still apply.
             for why in wrong {
                 sink.add(Diagnostic::warning(value.span, format!("{lead}: {why}")));
             }

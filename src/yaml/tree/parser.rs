@@ -120,8 +120,8 @@ struct Stop;
 struct Builder<'a> {
     sink: &'a mut Findings,
     open: Vec<Open>,
-    /// The value of each anchor. `None` while the value is still being parsed, because an alias
-    /// inside its own anchor would expand forever.
+    /// The value of each anchor. `None` while the value is still being parsed. This detects an
+    /// alias inside its own anchor, which would expand forever.
     anchors: HashMap<usize, Option<Rc<Node>>>,
     keys: Keys,
     root: Option<Rc<Node>>,

@@ -53,9 +53,9 @@ const REPAIR: &str = "45s";
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
-/// How long to retry adding or pausing a node. Adding needs a join token, which a node cannot
-/// create right after a restart. Pausing can fail on a busy machine while the node is starting many
-/// processes.
+/// How long to retry adding or pausing a node. A new node needs a join token, and a node that has
+/// just restarted cannot create tokens yet. Pausing can fail on a busy machine while the node is
+/// starting many processes.
 const TOKEN: Duration = Duration::from_secs(10);
 /// The exit code of a command whose fault has no effect on this machine.
 const NO_EFFECT: i32 = Exit::NO_EFFECT as i32;
@@ -303,10 +303,10 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
         // Start all stopped nodes, because `up` below fails if a node has exited. Ignore the exit
         // code: `start` fails if no node is stopped.
         verb(cluster, &["start", "--all"]).await?;
-        // A request cannot end while its node is paused.
+        // Resume all nodes, because a deploy or rollback cannot finish while its node is paused.
         verb(cluster, &["unpause", "--all"]).await?;
     }
-    // Wait for all requests, so that none of them replaces the final deploy.
+    // Wait for all deploys and rollbacks, so that none of them replaces the final deploy.
     for request in requests.join_all().await {
         request?;
     }
@@ -372,8 +372,8 @@ async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Res
 /// Runs each event at its scheduled time. Returns the attempted deploys and the network faults that
 /// this machine does not support.
 ///
-/// Deploys and rollbacks continue in `requests`. Without a quorum they wait for the store, which
-/// must not delay the next event.
+/// Deploys and rollbacks run as background tasks in `requests`. Without a quorum they wait for the
+/// store, and this wait must not delay the next event.
 async fn trouble(
     cluster: &str,
     start: tokio::time::Instant,

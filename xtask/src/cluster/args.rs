@@ -124,8 +124,8 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters left behind by commands that were killed
     Gc {
-        /// Minimum age for removing a cluster that may still be in use. This applies if `gc` cannot
-        /// check the command that created the cluster, for example on another machine
+        /// If `gc` cannot tell whether the command that created a cluster still runs (for example
+        /// on another machine), remove the cluster only once it is this old
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed

@@ -143,8 +143,8 @@ fn whole(properties: &[(&str, Value)]) -> Value {
     schema
 }
 
-/// The schema of a command's whole output if that output is a list. Every such output also has a
-/// `cluster` property, except the list of clusters.
+/// The schema of an output object that holds a list in its property `name`. The object also has a
+/// `cluster` property, unless it lists clusters.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

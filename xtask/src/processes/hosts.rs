@@ -337,9 +337,9 @@ pub(crate) fn serving(hosts: &[Host]) -> usize {
     hosts.iter().filter(|host| host.gateway().serves(SOON)).count()
 }
 
-/// The baseline script, which forms a cluster without agents. It starts one etcd. Then it adds each
-/// other voter as a learner, starts it and promotes it. The remaining hosts act as minimal clients,
-/// which only watch keys.
+/// The baseline script, which forms a cluster without agents. It starts one etcd. Each further
+/// voter is then added as a learner, started and promoted. The remaining hosts act as minimal
+/// clients, which only watch keys.
 pub(crate) fn script(
     programs: &Programs,
     hosts: &mut [Host],

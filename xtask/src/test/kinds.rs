@@ -16,7 +16,7 @@ pub(super) struct Kind {
     pub(super) engine: bool,
     /// Whether the tests get the path of an etcd program in `QUORATE_ETCD`.
     pub(super) etcd: bool,
-    /// Whether the tests mostly wait for clusters. Then more tests run at once than there are
+    /// Whether the tests mostly wait for clusters. If so, more tests run at once than there are
     /// processors.
     pub(super) waits: bool,
     /// The lane, which determines the other tests that run in parallel with this kind.
@@ -105,8 +105,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
             ..tests("containers", others.clone(), &[IN_PARALLEL, NEEDS_ENGINE, "--skip", MEASURE])
         },
         Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
-        // Retry failures, because a busy machine can delay a cluster. A test that then passes alone
-        // counts as passed, but the table lists it.
+        // Retry failures, because a busy machine can delay a cluster. A test that passes when it is
+        // rerun alone counts as passed, but the table names it as retried.
         xtask("examples", &["examples", "run", "--again"]),
         xtask("book", &["book", "verify", "--again"]),
     ]);

@@ -66,8 +66,8 @@ pub(super) struct Progress {
     announced: Option<usize>,
     finished: Counts,
     ignored: usize,
-    /// The tests that have started but have no result yet. Before the result, libtest prints a
-    /// test's name only if the test is slow, or if tests run one at a time.
+    /// The tests that are known to be running. libtest names a running test only if the test is
+    /// slow, or if tests run one at a time.
     unfinished: BTreeSet<String>,
 }
 

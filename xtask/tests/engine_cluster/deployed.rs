@@ -36,8 +36,8 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
 }
 
 /// Simulates a deploy whose firewall rules cut the node off. Nodes are not allowed to change their
-/// own routes, so the deploy only writes "closed" to a file. The test waits for that text and then
-/// isolates the node.
+/// own network settings, so the deploy only writes "closed" to a file. The test waits for that text
+/// and then isolates the node.
 #[test]
 fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     const LIMIT: Duration = Duration::from_secs(60);

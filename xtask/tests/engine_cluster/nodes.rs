@@ -71,7 +71,7 @@ fn engine_status_reports_nodes_out_of_memory() {
     }
     let demo = Named::new("memory");
     demo.expect(0, &["up", "--nodes", "1", "--wait", "60s"]);
-    // Sort one line of 300 MB in a node with 256 MB of memory.
+    // Exhaust the node's 256 MB of memory by sorting a 300 MB line.
     let much = "head -c 300000000 /dev/zero | tr '\\0' x | sort";
     let text = demo.expect(137, &["exec", "h1", "--timeout", "30s", "--", much]);
     assert!(!text.contains("xxx"), "it was not killed");

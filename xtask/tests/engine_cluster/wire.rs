@@ -233,7 +233,7 @@ fn engine_requests_suit_the_oldest_engine() {
         &["snapshot", "save", saved],
         &["ls"],
     ] {
-        // Other tests check the results of these commands.
+        // Ignore the results of these commands, because other tests check them.
         demo.run(verb);
     }
     two.expect(0, &["snapshot", "restore", saved, "--insecure", "--nodes", "1"]);

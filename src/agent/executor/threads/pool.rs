@@ -228,8 +228,8 @@ impl<T, S> Shared<T, S> {
 }
 
 impl<T: Send + 'static, S> Shared<T, S> {
-    /// Adds a thread for the waiting jobs. Does nothing if the usual number of threads is busy and
-    /// a further thread already checks them for hangs.
+    /// Adds a thread for the waiting jobs. Does nothing if at least `usual` threads are busy and
+    /// another thread is already monitoring them for hangs.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -352,7 +352,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !limit.timed_out() || state.ended != before || state.waiting.is_empty() {
                 continue;
             }
-            // The working threads hang, so report their earlier results from this thread.
+            // The working threads hang, so this thread reports the results of their earlier jobs.
             if state.first_began.is_some() {
                 state = self.report(state);
             }

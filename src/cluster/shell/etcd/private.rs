@@ -92,7 +92,8 @@ impl Private {
             listen_peer: &[format!("unix://{PEER}")],
             client: &identity.client,
             peer: &identity.peer,
-            // Only this process talks to this etcd.
+            // Only this process talks to this etcd, so the revocation list and the check for member
+            // certificates are not needed.
             tls: files.as_ref(),
             revoked: None,
             members_only: false,

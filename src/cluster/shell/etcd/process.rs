@@ -41,7 +41,7 @@ const ORDERS: usize = 4;
 /// How long a program may take to print its version. etcd takes 40 ms, but it takes longer when
 /// hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The nice value for a check of etcd's version that is not urgent. This is the lowest priority, so
+/// The nice value for `etcd --version` if the result is not urgent. This is the lowest priority, so
 /// that more urgent processes run first when many agents start on one machine.
 const LAST: i32 = 19;
 /// How long the version check may take at the lowest priority. After this time, it is repeated at

@@ -114,9 +114,9 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port, where etcd answers before it
-    /// has had a leader. The function asks for the member list first, because etcd 3.4 panics on a
-    /// status request until it has read its own membership from its log. From 3.6 on, the peer port
-    /// serves only the member list.
+    /// has had a leader. The function asks for the member list first, because etcd 3.4 panics if a
+    /// status request arrives before etcd has read its own membership from its log. From 3.6 on,
+    /// the peer port serves only the member list.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {

@@ -16,8 +16,8 @@ use crate::store::{Change, Compare, Op, Store, Txn};
 /// reported as missing.
 const FOUNDING: Duration = Duration::from_millis(500);
 
-/// Waits until the host that creates the cluster has written the cluster record. The record did not
-/// exist yet at `revision`.
+/// Waits until the host that creates the cluster has written the cluster record. `revision` is a
+/// store revision at which the record did not exist yet.
 pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRecord> {
     let key = keys::cluster();
     let record = async {

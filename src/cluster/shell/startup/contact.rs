@@ -121,9 +121,9 @@ async fn contact(
     Ok(contacted)
 }
 
-/// Rejects a seed that is a peer port. A peer port also answers client requests, so the function
-/// compares the seed with the peer URLs in the member list. The seed's name is resolved first,
-/// since the members may advertise IP addresses.
+/// Rejects a seed that points to a peer port. Such a seed looks valid, because a peer port also
+/// answers client requests. So the function compares the seed with the peer URLs in the member
+/// list. The seed's name is resolved first, since the members may advertise IP addresses.
 async fn peer_port(seed: &Url, members: &[Member]) -> Result<(), StartError> {
     let looked_up = tokio::net::lookup_host((seed.host.as_str(), seed.port)).await;
     let addresses: Vec<SocketAddr> = looked_up.map(Iterator::collect).unwrap_or_default();

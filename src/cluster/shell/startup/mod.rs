@@ -61,7 +61,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
     // Other hosts wait for this host if it creates the cluster or restarts as a member. In these
-    // cases, check etcd's version at normal CPU priority. A new host checks it at low priority.
+    // cases, check etcd's version at normal CPU priority. Otherwise, use low priority.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {

@@ -348,8 +348,8 @@ fn is_automatic(archive: &Path) -> bool {
     })
 }
 
-/// Rejects a directory that is not a state directory and has another purpose. The agent would set
-/// its mode to 0700 and lock out other users.
+/// Rejects a directory that is not a state directory and has another purpose. Otherwise the agent
+/// would set the directory's mode to 0700 and lock out other users.
 fn refuse_other_use(path: &Path) -> Result<(), StartError> {
     let is_state = |path: &Path| path.join("identity.json").exists();
     if is_state(path) {

@@ -24,8 +24,8 @@ pub(super) fn client(material: &Material) -> Result<ClientConfig, String> {
     builder.with_client_auth_cert(chain, key).map_err(|why| why.to_string())
 }
 
-/// Returns the settings of a server that accepts clients with and without a certificate. It also
-/// sends the CA's certificate, since a joining host knows only the hash of that certificate.
+/// Returns the settings of a server that accepts clients with and without a certificate. The server
+/// also sends the CA's certificate, since a joining host knows only the hash of that certificate.
 pub(super) fn server(material: &Material) -> Result<ServerConfig, String> {
     let authority = check::certificates(material.authority.as_bytes())?;
     let roots = Arc::new(check::roots(&authority)?);

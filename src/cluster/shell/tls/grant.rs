@@ -54,9 +54,9 @@ impl Asker {
         if names::of_deployer(host).is_some() {
             // A deployer's certificate is for clients only, so the server name check below does not
             // work for it. Require instead that the deployer's name is the only name in the
-            // certificate. A voter that does not reserve deployer names may have put this name into
-            // a host's certificate. Such a certificate fails the check, because host certificates
-            // always contain further names.
+            // certificate. This rejects a host's certificate that contains the deployer's name,
+            // because host certificates always contain further names. A voter that does not reserve
+            // deployer names could have issued such a certificate.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }

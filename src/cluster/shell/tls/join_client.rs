@@ -36,8 +36,8 @@ pub(super) enum Failed {
     Refused(TlsError),
 }
 
-/// Sends a request. `with` holds the TLS configuration and a description of its CAs. Error messages
-/// use the description.
+/// Sends a request. The argument `with` holds the TLS configuration and a description of its CAs.
+/// Error messages use the description.
 pub(super) async fn post<T: DeserializeOwned>(
     at: &Url,
     path: &str,

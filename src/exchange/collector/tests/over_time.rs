@@ -100,8 +100,8 @@ fn waiting_rule_applies_endless_changes_after_max() {
             taken.push(found[0].1.clone());
         }
     }
-    // `max` defaults to ten times `quiet`, which is 3 s. The first change is at 200 ms, so the rule
-    // applies a change at 3200 ms (step 16).
+    // `quiet` is 300 ms, so `max` defaults to ten times that: 3 s. The first change is at 200 ms,
+    // so the rule applies a change at 3200 ms (step 16).
     assert_eq!(taken, ["/0", "/16", "/32"]);
 }
 

@@ -22,8 +22,8 @@ const APART: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_secs(30);
 /// Time limit for all agents to claim their host names in the store.
 const CLAIMED: Duration = Duration::from_secs(120);
-/// Time limit until a dead agent's claim on its host name expires. The limit is more than twice the
-/// duration of the lease.
+/// How long to wait for a dead agent's claim on its host name to expire. This is more than twice
+/// the duration of the lease.
 const ENDED: Duration = Duration::from_secs(30);
 /// The keys with which agents claim their host names.
 const CLAIMS: &str = "/quorate/1/host/";

@@ -56,8 +56,8 @@ impl State {
 pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     let mut roles: BTreeMap<&str, &str> = BTreeMap::new();
     let mut leader = None;
-    // The leader's host learns of membership changes first. Its status is read last and takes
-    // precedence.
+    // Apply the leader's status last, so that it overrides the other statuses. The leader learns of
+    // membership changes first.
     let leads = |(host, status): &&(String, Option<Value>)| {
         status.as_ref().is_some_and(|one| one["cluster"]["leader"] == host.as_str())
     };

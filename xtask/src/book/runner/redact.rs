@@ -1,5 +1,5 @@
-//! Replaces values that change with each run by placeholders, so that the remaining text can be
-//! compared.
+//! Puts placeholders in place of values that change with each run, so that the remaining text can
+//! be compared.
 //!
 //! Within a chapter, the same value always gets the same placeholder, such as `[ID1]`. Placeholders
 //! are never redacted again. Rules are applied to a line until none of them matches.

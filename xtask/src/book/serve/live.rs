@@ -166,7 +166,7 @@ impl Author<'_> {
             Some(ready) => ready,
             None => self.prepare(text, first)?,
         };
-        // Show the edited block before the blocks after it have run.
+        // Show the edited block immediately, without waiting for the later blocks.
         let mut whole = true;
         let mut differed = self.play(text, &mut ready, first + 1, &mut whole)?;
         let before = self.library.record(&chapter.name)?;

@@ -343,7 +343,7 @@ impl Memory {
 
 /// Compares a recorded picture or table with a new one.
 type Same = fn(&[String], &[String]) -> bool;
-/// Pictures and tables that the agent generates must be identical.
+/// A picture or table that the agent generates must be identical to its record.
 const MADE: Same = |now, then| now == then;
 
 /// Lists the differences from the chapter's record, except those that the run has already reported.

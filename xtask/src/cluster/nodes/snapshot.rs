@@ -119,9 +119,8 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // The call to `up` above has succeeded, so `up` will not remove the first node if a later step
-    // fails. Until all nodes exist, this function must therefore remove the cluster itself after an
-    // error or an interrupt.
+    // `up` cleans up only after its own failures. From here until all nodes exist, this function
+    // must remove the cluster after an error or an interrupt.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {

@@ -120,7 +120,7 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 
 /// Rule 6: in a cluster of two hosts, the second host becomes a learner. The rule also removes a
 /// learner if the cluster already has its desired size, unless the learner is about to replace a
-/// voter. Its host becomes a spare again.
+/// voter. The host of a removed learner becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {

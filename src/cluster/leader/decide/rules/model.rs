@@ -474,7 +474,7 @@ fn common_clusters_get_the_designed_action() {
         assert!(matches!(action, Some(Action::Remove { id, .. }) if id == member), "{action:?}");
     };
     // If one of three voters is dead and there is no spare, the dead voter stays. Its removal would
-    // gain nothing, and it may return.
+    // gain nothing, and the voter may return.
     assert_eq!(first(&[up(), up(), dead], wants(3)), None);
     // Dead voters are removed if two of five voters are dead, or if one of four is dead.
     removes(first(&[up(), up(), up(), dead, dead], wants(5)), 4);
