@@ -33,7 +33,7 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Make this host forget its cluster, and archive its copy of the cluster's data
+    /// Make this host forget its cluster, and archive the local copy of the cluster's data
     Reset(Reset),
 }
 

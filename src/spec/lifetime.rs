@@ -36,7 +36,7 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Lifetime {
-    /// The shortest lifetime in seconds. It leaves the agent enough time to renew the lease.
+    /// The shortest lifetime in seconds. It gives the agent enough time to renew the lease.
     pub const SECONDS_MIN: u64 = 10;
     /// The longest duration in seconds: thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;

@@ -117,7 +117,7 @@ pub(crate) struct World {
     pub(crate) changes: u64,
     /// How many times an agent's plan for leaving the cluster was compared with the actual result.
     pub(crate) plans: u64,
-    /// The last time when a request got lost, a disk was full, or an agent started.
+    /// The time of the last disturbance: a lost request, a full disk, or the start of an agent.
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,

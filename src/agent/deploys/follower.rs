@@ -203,14 +203,15 @@ impl Follower {
         let Some(previous) = self.reader.stored(saved).await else {
             tracing::error!(
                 id,
-                "lost contact with the cluster after a deploy; cannot return to the previous \
-                 deploy, because it cannot be read"
+                "lost contact with the cluster after a deploy; cannot read the previous deploy, \
+                 so this host cannot return to it"
             );
             return self.save(state).await;
         };
         tracing::error!(
             id,
-            "lost contact with the cluster after a deploy, returning to the previous deploy"
+            "lost contact with the cluster after a deploy, so this host returns to the previous \
+             deploy"
         );
         state.abandoned.push(deploy.clone());
         // If the previous deploy no longer compiles, the agent keeps the new one. To cover that

@@ -22,7 +22,7 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
         Ok(text) => match PrivateKey::parse(text.trim()) {
             Some(key) => return Some(Arc::new(key)),
             None => {
-                tracing::warn!(path = %path.display(), "replacing the damaged private key")
+                tracing::warn!(path = %path.display(), "replacing the damaged private key for sealed exports")
             }
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -30,7 +30,7 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot read the private key for sealed exports, using a temporary key"
+                "cannot read the private key for sealed exports; using a temporary key instead"
             );
             return new_key();
         }

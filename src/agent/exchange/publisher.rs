@@ -294,8 +294,8 @@ impl Publisher {
         if let Some(why) = why.as_ref().filter(|why| state.key_error.as_ref() != Some(*why)) {
             tracing::warn!(
                 error = %why,
-                "cannot publish the public key, retrying; until this succeeds, this host cannot \
-                 receive sealed exports"
+                "cannot publish this host's public key, retrying; until the key is published, the \
+                 host cannot receive sealed exports"
             );
         }
         state.key_error = why;

@@ -26,7 +26,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot remove the file of pending refreshes, so these refreshes are skipped"
+            "cannot remove the file that lists pending refreshes, so these refreshes are skipped"
         );
         return Vec::new();
     }

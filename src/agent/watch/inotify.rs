@@ -403,7 +403,7 @@ impl FileWatcher {
         if let Some(descriptor) = self.descriptors.remove(&wd)
             && let Err(error) = self.kernel.remove(descriptor)
         {
-            tracing::trace!("watch {wd} was gone: {error}");
+            tracing::trace!("watch {wd} was already removed: {error}");
         }
     }
 }

@@ -47,8 +47,8 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Also allow exports to this channel; channels that are in use or named in the policy are
-        /// always allowed
+        /// Also allow hosts to export to this channel; channels that are in use or named in the
+        /// policy are always allowed
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]

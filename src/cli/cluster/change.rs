@@ -31,7 +31,8 @@ Examples:
   quorate cluster leave h3            make h3 leave the cluster
   quorate cluster leave h3 --dry-run  only print the plan
 
-The host moves its data to archive/ in its state directory. The host rejoins the cluster at the \
+The host moves its copy of the cluster's data to archive/ in its state directory. The host \
+rejoins the cluster at the \
 next start of its agent.";
 
 const REMOVE: &str = "\

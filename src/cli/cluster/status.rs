@@ -13,7 +13,7 @@ Examples:
       jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
                           show why hosts keep their current roles
 
-Without a quorum, the command shows the last state that the agent knows.
+If the cluster has no quorum, the command shows the last state that the agent knows.
 
 JSON output:
   {\"v\": 1, \"at\": SECONDS, \"host\", \"role\", \"reason\", \"cluster\": {...}}

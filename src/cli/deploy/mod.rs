@@ -112,9 +112,9 @@ struct Submit {
     on: Vec<String>,
     /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
     ///
-    /// Each value is a number or a percentage of the online hosts. It says how many hosts have the
-    /// deploy after that step, including the hosts of earlier steps. The command selects hosts in
-    /// the order of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
+    /// Each value is a number or a percentage of the online hosts. It says how many hosts in total
+    /// have the deploy after that step. The command selects hosts in the order of their names.
+    /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
     /// If this deploy cuts a host off from the cluster, the host returns to its previous deploy
@@ -178,7 +178,7 @@ enum Verb {
     /// Show which deploy each host runs
     #[command(after_help = STATUS_HELP)]
     Status {
-        /// Exit with 6 if a host is offline, has failures, or does not run its deploy yet
+        /// Exit with code 6 if a host is offline, has failures, or does not run its deploy yet
         #[arg(long)]
         check: bool,
         /// Print one JSON document

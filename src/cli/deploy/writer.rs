@@ -258,7 +258,7 @@ async fn renew(store: Arc<dyn Store>, lease: LeaseId) {
     loop {
         tokio::time::sleep(RENEWAL).await;
         if let Err(error) = store.refresh(lease).await {
-            tracing::debug!(%error, "the lock could not be renewed");
+            tracing::debug!(%error, "cannot renew the deploy lock");
         }
     }
 }

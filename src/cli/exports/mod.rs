@@ -75,7 +75,7 @@ enum Verb {
     /// Show how a graph file would change the exports of this host
     #[command(after_help = format!(
         "Examples:\n  quorate exports diff site.yaml\n\nThe file is evaluated with the host name \
-         and labels of the selected agent.\n\n{EXIT_CODES}"
+         and labels of the agent that this command connects to.\n\n{EXIT_CODES}"
     ))]
     Diff {
         /// Graph file

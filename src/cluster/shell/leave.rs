@@ -89,8 +89,8 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "this host stays a member: it is the only voter, or too few voters are reachable \
-                 to remove it"
+                "this host stays a member: it is the only voter, or it cannot be removed because \
+                 too few voters are reachable"
             );
         }
         LeaveReport::HandsOn => {

@@ -90,8 +90,8 @@ pub(super) fn term(key: &str) -> Value {
             "description": "how long the export stays after its host has gone offline: \
                 `session` (one minute, the default), `permanent`, or a duration such as `10m`"}),
         "when" => json!({"enum": ["ready", "declared", null],
-            "description": "when to publish: `ready` (after the preceding resources have \
-                succeeded, the default) or `declared` (immediately)"}),
+            "description": "when to publish: `ready` (the default: after the resources that it \
+                 depends on have succeeded) or `declared` (immediately)"}),
         _ => Value::Null,
     }
 }
@@ -164,8 +164,8 @@ fn rule_key(key: &str) -> Value {
         "conflict" => {
             let hosts =
                 |_| reference("texts", "the hosts whose exports win, highest priority first");
-            json!({"description": "which export to use when hosts export different values; \
-                default: `hold`, which uses none of them",
+            json!({"description": "which export to use when hosts export the same name with \
+                 different values; default: `hold`, which uses none of them",
             "anyOf": [{"enum": ["hold", "newest", null]},
                 object(&["prefer"], hosts, &["prefer"])]})
         }

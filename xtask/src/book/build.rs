@@ -27,8 +27,8 @@ pub(crate) struct Build {
     /// Check the layout and content of every page in Chromium
     ///
     /// Each page is opened at phone and desktop size, in the light and the dark theme. The check
-    /// fails if a page is too wide, logs to the console, loads external resources or does not show
-    /// its recorded output.
+    /// fails if a page is too wide, writes to the browser console, loads external resources or does
+    /// not show its recorded output.
     #[arg(long)]
     browser: bool,
     /// Take four screenshots of each page and save them in this directory; implies --browser

@@ -125,7 +125,7 @@ pub(crate) enum Verb {
     /// Remove old images, and any clusters left behind by commands that were killed
     Gc {
         /// If `gc` cannot tell whether the command that created a cluster still runs (for example
-        /// on another machine), remove the cluster only once it is this old
+        /// on another machine), remove the cluster only after it reaches this age
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -134,7 +134,7 @@ pub(crate) enum Verb {
     },
     /// Print the JSON Schema of a command's --json output
     Schema {
-        /// Print the schema of this command [default: all commands]
+        /// Print only the schema of the given command [default: all commands]
         verb: Option<String>,
         /// Check the JSON on standard input against the schema, instead of printing the schema
         #[arg(long, requires = "verb")]

@@ -166,8 +166,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot save the setting that lets only members connect to the \
-                     peer port: {why}"
+                    "cannot save the setting that restricts the peer port to members: {why}"
                 );
             }
         }

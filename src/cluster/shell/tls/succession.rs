@@ -230,8 +230,8 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let found = record(agent).await?;
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
-        // Resume an unfinished replacement if a member has the new key. Otherwise the key was lost
-        // with the host that created it, and the next match arm creates another CA.
+        // Resume an unfinished CA replacement if a member has the new CA's key. Otherwise the key
+        // was lost with the host that created it, and the next match arm creates another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {
