@@ -475,6 +475,24 @@ fn purged_directory_loses_files_that_left_the_graph() {
 }
 
 #[test]
+fn purge_keeps_a_subdirectory_that_another_resource_copies() {
+    let site = Site::new();
+    std::fs::create_dir_all(site.path("v1/bin")).unwrap();
+    std::fs::write(site.path("v1/bin/run"), "one").unwrap();
+    let purged = "  - {name: DIR/d/, state: exists, recurse: true, purge: true}\n";
+    let copied = "  - {name: DIR/d/v1/, state: exists, recurse: true, source: DIR/v1/}\n";
+    site.write("site.yaml", &format!("graph: g\nresources:\n  file:\n{purged}{copied}"));
+    let agent = site.agent(&["yaml", "DIR/site.yaml"]);
+    wait_for(10, "the directory is copied", || site.read("d/v1/bin/run"));
+    std::fs::write(site.path("d/stray"), "").unwrap();
+    let log = wait_for(10, "the purge has run", || {
+        Some(agent.log()).filter(|log| log.contains("stray removed"))
+    });
+    assert!(!log.contains("v1/bin removed"), "{log}");
+    assert_eq!(site.read("d/v1/bin/run").as_deref(), Some("one"));
+}
+
+#[test]
 fn restart_leaves_own_collected_files_untouched() {
     let site = Site::new();
     let purged = "  - name: DIR/d/\n    state: exists\n    recurse: true\n    purge: true\n";

@@ -137,6 +137,12 @@ impl Graph {
     pub fn managed_paths(&self) -> BTreeSet<PathBuf> {
         self.vertices.values().filter_map(|vertex| vertex.resource.hints().path).collect()
     }
+
+    /// The directories that resources copy from a source.
+    pub(crate) fn copied_directories(&self) -> BTreeSet<PathBuf> {
+        let copying = self.vertices.values().filter(|vertex| vertex.resource.copies_directory());
+        copying.filter_map(|vertex| vertex.resource.hints().path).collect()
+    }
 }
 
 #[cfg(test)]

@@ -356,6 +356,7 @@ impl SentValues {
 #[derive(Clone)]
 pub struct PathsInGraph {
     paths: Arc<LazyLock<BTreeSet<PathBuf>, ManagedPaths>>,
+    copies: Arc<LazyLock<BTreeSet<PathBuf>, ManagedPaths>>,
     whole: bool,
     sure: bool,
 }
@@ -365,7 +366,26 @@ type ManagedPaths = Box<dyn FnOnce() -> BTreeSet<PathBuf> + Send>;
 impl PathsInGraph {
     /// Uses the paths that `make` returns.
     pub fn new(make: impl FnOnce() -> BTreeSet<PathBuf> + Send + 'static) -> Self {
-        PathsInGraph { paths: Arc::new(LazyLock::new(Box::new(make))), whole: true, sure: true }
+        PathsInGraph {
+            paths: Arc::new(LazyLock::new(Box::new(make))),
+            copies: Arc::new(LazyLock::new(Box::new(BTreeSet::new))),
+            whole: true,
+            sure: true,
+        }
+    }
+
+    /// Uses the directories that `make` returns as [`PathsInGraph::copies`].
+    #[must_use]
+    pub(crate) fn with_copies(
+        self,
+        make: impl FnOnce() -> BTreeSet<PathBuf> + Send + 'static,
+    ) -> Self {
+        PathsInGraph { copies: Arc::new(LazyLock::new(Box::new(make))), ..self }
+    }
+
+    /// The directories that resources copy from a source. Those resources also manage the content.
+    pub(crate) fn copies(&self) -> &BTreeSet<PathBuf> {
+        &self.copies
     }
 
     /// Sets whether the list is complete. `whole` is false while exports of other hosts may still
@@ -425,6 +445,10 @@ pub trait Resource: Send + Sync + Debug {
     /// Whether the resource depends on the paths that other resources manage, as a purge does. Such
     /// a resource runs again whenever the graph is replaced.
     fn depends_on_managed_paths(&self) -> bool {
+        false
+    }
+    /// Whether the resource copies a directory with its content to the path in [`Resource::hints`].
+    fn copies_directory(&self) -> bool {
         false
     }
     /// Whether the resource depends on the labels of this host, as a template does. Such a resource

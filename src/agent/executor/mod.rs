@@ -305,8 +305,9 @@ impl Executor {
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
         // Free the old graph last, so that the changed resources can start first.
         let _old = std::mem::replace(&mut self.running.graph, graph.clone());
-        let managing = graph.clone();
-        self.running.paths = PathsInGraph::new(move || managing.managed_paths());
+        let (managing, copying) = (graph.clone(), graph.clone());
+        self.running.paths = PathsInGraph::new(move || managing.managed_paths())
+            .with_copies(move || copying.copied_directories());
         self.running.generation += 1;
         self.running.since = since_1970();
         self.feed(Event::Graph(graph)).await;

@@ -135,7 +135,7 @@ fn refuse_managed(
     if wanted.state == State::Absent || !actions.contains(&Action::RemoveTree) {
         return Ok(());
     }
-    match managed_below(path, job.managed).first() {
+    match managed_below(path, job.managed.paths()).first() {
         None => Ok(()),
         Some(other) => Err(Trouble::Failed(format!(
             "{name}: cannot be replaced, because another resource manages {} in it; remove one of \

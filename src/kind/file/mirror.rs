@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 
-use super::super::{MoveAnnouncer, PathsInGraph};
+use super::super::MoveAnnouncer;
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::plan::Ids;
@@ -70,15 +70,19 @@ impl Mirror<'_> {
         let nothing = BTreeMap::new();
         self.refuse()?;
         let others = if self.purge || self.force {
-            managed_below(self.path, job.managed)
+            managed_below(self.path, job.managed.paths())
         } else {
-            lexically_below(self.path, job.managed)
+            lexically_below(self.path, job.managed.paths())
         };
         // Do not purge until this host has read the exports of all other hosts, because they may
         // add files here. The resource runs again once the exports are known.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };
+        if purge {
+            // Another resource would copy these files again after each purge.
+            terms.spared = managed_below(self.path, job.managed.copies());
+        }
         let cannot = |error| failed(self.path, "access it", &error);
         let root = self.place.map(|place| place.enter().and_then(Root::of));
         let mut root = root.transpose().map_err(cannot)?;
@@ -98,7 +102,7 @@ impl Mirror<'_> {
             if job.managed.is_sure() {
                 spared.forget();
             } else {
-                terms.spared = spared.paths(&steps, job.apply)?;
+                terms.spared.extend(spared.paths(&steps, job.apply)?);
                 steps = plan(&terms)?;
             }
         }
@@ -136,8 +140,8 @@ impl Mirror<'_> {
 }
 
 /// The paths below `path` that other resources manage. Symbolic links are not resolved.
-fn lexically_below(path: &Path, managed: &PathsInGraph) -> BTreeSet<PathBuf> {
-    let below = managed.paths().range(path.to_path_buf()..);
+fn lexically_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    let below = managed.range(path.to_path_buf()..);
     below
         .take_while(|one| one.starts_with(path))
         .filter_map(|one| one.strip_prefix(path).ok())
@@ -148,11 +152,11 @@ fn lexically_below(path: &Path, managed: &PathsInGraph) -> BTreeSet<PathBuf> {
 
 /// Like [`lexically_below`], but also includes paths that lead into the directory through symbolic
 /// links.
-pub(super) fn managed_below(path: &Path, managed: &PathsInGraph) -> BTreeSet<PathBuf> {
+pub(super) fn managed_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     let mut all = lexically_below(path, managed);
     let Ok(real) = fs::canonicalize(path) else { return all };
     let mut parent: Option<(&Path, Option<PathBuf>)> = None;
-    for one in managed.paths() {
+    for one in managed {
         let (Some(directory), Some(name)) = (one.parent(), one.file_name()) else { continue };
         if parent.as_ref().is_none_or(|(known, _)| *known != directory) {
             parent = Some((directory, fs::canonicalize(directory).ok()));

@@ -248,6 +248,10 @@ impl Resource for File {
         matches!(self.wanted.body, Body::Template(_))
     }
 
+    fn copies_directory(&self) -> bool {
+        matches!(self.wanted.body, Body::Tree { source: Some(_), .. })
+    }
+
     fn depends_on_managed_paths(&self) -> bool {
         matches!(self.wanted.body, Body::Tree { purge: true, .. })
     }
