@@ -22,7 +22,8 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
         Ok(text) => match PrivateKey::parse(text.trim()) {
             Some(key) => return Some(Arc::new(key)),
             None => {
-                tracing::warn!(path = %path.display(), "replacing the damaged private key for sealed exports")
+                let path = path.display();
+                tracing::warn!(%path, "replacing the damaged private key for sealed exports");
             }
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
