@@ -169,7 +169,10 @@ mod tests {
         for (resources, wanted) in [
             ("  file:\n  - name: /a\n    source: ../a\n", "is outside the graph file's directory"),
             ("  file:\n  - name: /a\n    source: missing\n", "missing does not exist"),
-            ("  file:\n  - name: /a\n    source: a\n    export: true\n", "is a relative path"),
+            (
+                "  file:\n  - name: /a\n    source: a\n    export: true\n",
+                "the exported field `source` is a relative path",
+            ),
         ] {
             let found = located(resources).unwrap_err();
             assert!(found.len() == 1 && found[0].contains(wanted), "{found:?}");

@@ -105,8 +105,8 @@ fn consents(
     match exports.iter().find(stranger) {
         Some(one) if !allows(Consent::Unauthenticated) => {
             let text = format!(
-                "exporting host {} is not authenticated (see `quorate cluster auth \
-                     enable`); not applied",
+                "exporting host {} is not authenticated (see `quorate cluster auth enable`); not \
+                 applied",
                 one.address.from
             );
             Err((ReasonCode::Xc06, text))

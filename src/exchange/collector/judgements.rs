@@ -127,12 +127,14 @@ impl<'a> Sorted<'a> {
                 self.counts[*at] += 1;
                 self.gathered[*at].push(export);
             }
-            Verdict::Held(reason) => match &export.content {
-                Content::Sealed(_) if !is_among(&export.to, &me.host, &me.labels) => {
-                    self.sealed_for_others.push(reason.clone());
-                }
-                _ => self.held.push(reason.clone()),
-            },
+            Verdict::Held(reason) => {
+                // XC14 stays in `held`, because it also ends `gone: freeze`.
+                let is_for_others = reason.code != ReasonCode::Xc14
+                    && matches!(export.content, Content::Sealed(_))
+                    && !is_among(&export.to, &me.host, &me.labels);
+                let list = if is_for_others { &mut self.sealed_for_others } else { &mut self.held };
+                list.push(reason.clone());
+            }
         }
     }
 }

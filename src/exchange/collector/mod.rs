@@ -366,17 +366,15 @@ impl Context<'_> {
         }
         let waiting = holds.waiting(self, judged);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &waiting);
-        let Sorted { mut candidates, held: ours, sealed_for_others, counts, gathered } = sorted;
-        // Put exports that are sealed for other hosts first in `held`, so that `removal::remove`
-        // can skip them. They must not prevent a removal on this host.
-        let (others, mut held) = (sealed_for_others.len(), sealed_for_others);
-        held.extend(ours);
+        let Sorted { mut candidates, mut held, sealed_for_others, counts, gathered } = sorted;
         gather::all(self, gathered, &mut candidates, &mut held);
         let short = holds.expect(self, &counts, &mut candidates, &mut messages);
         hold::freeze(self, &held, &mut candidates);
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
-        removal::remove(self, &held[others..], pending_removals, &mut resources);
+        removal::remove(self, &held, pending_removals, &mut resources);
+        // Add these only now, because a secret for another host must not prevent a removal.
+        held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();
         messages.extend(held.iter().map(|reason| reason.message.clone()));

@@ -27,7 +27,7 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     let text = meddle(&demo, "h3", &ping.replace("h1", &address(&demo, "h1")));
     let back = text.split(", ").find_map(|part| part.strip_suffix(" packets received"));
     let lost = 1000 - back.unwrap_or(&text).parse::<u32>().unwrap();
-    eprintln!("{lost} of 1000 probes were blocked, as expected");
+    eprintln!("{lost} of 1000 probes were lost");
     // Only packets to h3 are dropped. Here, those packets are the ping replies.
     assert!((250..=350).contains(&lost), "{text}");
     let text = demo.expect(0, &["rate", "h2", "--kbit", "2048"]);
