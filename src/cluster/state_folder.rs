@@ -82,6 +82,11 @@ pub struct StateIdentity {
 }
 
 impl StateIdentity {
+    /// Whether this host is a member, and its last peer URLs used plain HTTP.
+    pub fn is_member_without_tls(&self) -> bool {
+        self.phase == Phase::Member && self.peer.iter().any(|url| url.starts_with("http://"))
+    }
+
     /// The identity of a new state directory.
     pub fn new(instance: String, hostname: String, machine: String) -> Self {
         StateIdentity {

@@ -145,6 +145,45 @@ fn cluster_recovers_after_all_addresses_changed() {
 }
 
 #[test]
+fn recovery_checks_new_peer_urls_before_any_change() {
+    let mut hosts = hosts(3, 3);
+    hosts.iter_mut().for_each(Host::kill);
+    let host = &hosts[0];
+    for url in ["ftp://h1", "http://0.0.0.0:2380", "http://h1:port"] {
+        let said = recover(host, &["--addresses-changed", "--server-urls", url]);
+        assert_eq!(said.code, 3, "{}", said.all());
+        assert!(said.err.contains(url), "{}", said.all());
+        assert!(!host.state().join("archive").exists(), "{}", said.all());
+    }
+}
+
+#[test]
+fn recovery_accepts_a_peer_url_without_a_scheme() {
+    let mut hosts = hosts(3, 3);
+    for host in &mut hosts {
+        host.kill();
+        host.moves();
+    }
+    let (host, peer) = (&hosts[0], hosts[0].peer_url());
+    good(&recover(host, &["--addresses-changed", "--server-urls", &peer.replace("http://", "")]));
+    let identity = std::fs::read_to_string(host.state().join("identity.json")).unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&identity).unwrap()["peer"][0], peer);
+}
+
+#[test]
+fn https_on_a_cluster_without_tls_is_explained() {
+    let mut hosts = hosts(1, 1);
+    let host = &mut hosts[0];
+    host.kill();
+    let (url, state) = (host.secured_url(), host.state().display().to_string());
+    let peer = host.peer_url().replace("http:", "https:");
+    let urls = ["--client-urls", &url, "--server-urls", &peer, "empty"];
+    let said = host.plain(&[&["run", "--hostname", "h1", "--prefix", &state], &urls[..]].concat());
+    assert_eq!(said.code, 3, "{}", said.all());
+    assert!(said.err.contains("belongs to a cluster without TLS"), "{}", said.all());
+}
+
+#[test]
 fn authority_is_replaced_while_the_cluster_runs() {
     let mut hosts = ["h1", "h2", "h3", "h4"].map(Host::new);
     let seed = hosts[0].secured_url();

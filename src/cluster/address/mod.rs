@@ -101,6 +101,14 @@ pub fn choose_client(typed: Typed<'_>) -> Result<Addresses, StartError> {
     Ok(Addresses { listen_client, listen_peer, client, peer, seeds, tls })
 }
 
+/// Checks the new peer URLs for a recovery, and fills in the scheme and the port. The default
+/// scheme is that of the `old` URLs.
+pub fn new_peer_urls(typed: &[String], old: &[String]) -> Result<Vec<String>, StartError> {
+    let tls = old.iter().any(|url| url.starts_with("https://"));
+    let urls = advertised((PEER_FLAG, PEER_PORT), typed, &[], tls)?;
+    Ok(urls.into_iter().map(|url| url.text).collect())
+}
+
 /// Returns the option that makes TLS necessary: a TLS flag, or else the first `https` URL.
 fn asks_for_tls(typed: &Typed<'_>) -> Option<String> {
     let lists =

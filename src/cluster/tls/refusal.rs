@@ -137,6 +137,12 @@ pub enum TlsError {
          and --trusted-ca-file"
     )]
     NoCertificate,
+    /// This host has no certificate, because its cluster was created without TLS.
+    #[error(
+        "this host belongs to a cluster without TLS, so it has no certificate; start the agent \
+         with http:// URLs again; to use TLS, create a new cluster with https:// URLs"
+    )]
+    PlainCluster,
     /// An untrusted CA issued the seed's certificate.
     #[error(
         "{url} uses a different CA than {trusted}; the seed may belong to another cluster, so \

@@ -10,11 +10,11 @@ use super::etcd::{process, snapshots};
 use super::state_folder::StateFolder;
 use super::{now_seconds, state_folder};
 use crate::cluster::etcd::flags::host_of;
-use crate::cluster::recovery;
 use crate::cluster::recovery::{Failure, Outcome, Recovery, Survey, Survivor};
 use crate::cluster::startup::DataOwner;
 use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::last_members::KnownMember;
+use crate::cluster::{address, recovery};
 use crate::ident::HostName;
 
 mod records;
@@ -98,6 +98,8 @@ async fn lost_quorum(
             folder.path().display()
         )));
     }
+    let peer = address::new_peer_urls(peer, &identity.peer)
+        .map_err(|why| Failure::Refused(why.to_string()))?;
     let found = survey(folder, etcd, from).await?;
     recovery::judge(&found).map_err(Failure::Refused)?;
     folder.keep().map_err(|why| why.to_string())?;
@@ -109,7 +111,7 @@ async fn lost_quorum(
         return Ok(format!("{said}; the new cluster is {uuid}; {}", restore::REJOIN));
     }
     let forced = Private::start(folder, etcd, &["--force-new-cluster"]).await?;
-    let made = create_again(folder, &forced, peer).await;
+    let made = create_again(folder, &forced, &peer).await;
     forced.end().await;
     made.map_err(|why| format!("{why}; the old data is in {}", archive.display()))?;
     Ok(recovery::sentence(&found, &archive.display().to_string()))

@@ -3,18 +3,21 @@
 //! stopping.
 
 use super::Served;
-use crate::cluster::recovery;
 use crate::cluster::recovery::{Recovery, Survey, Survivor};
 use crate::cluster::requests::Answer;
 use crate::cluster::shell::etcd::snapshots;
 use crate::cluster::shell::{AgentOrder, Context, topology};
 use crate::cluster::topology::MemberStatus;
 use crate::cluster::topology::status::Role;
+use crate::cluster::{address, recovery};
 
 /// Tells the agent to run the recovery, or returns why a recovery is not possible.
 pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) -> Served {
     let recovery = match recovery {
         Recovery::LostQuorum { from, peer, addresses_changed } => {
+            let own = agent.addresses.peer.clone();
+            let peer = address::new_peer_urls(peer, &own)
+                .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
             // The recovery runs after the agent has stopped, and can only use certificates in the
             // state directory. If the host uses user-provided certificates, the recovery therefore
@@ -23,8 +26,7 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);
-            let own = agent.addresses.peer.clone();
-            let peer = if *addresses_changed && peer.is_empty() { own } else { peer.clone() };
+            let peer = if *addresses_changed && peer.is_empty() { own } else { peer };
             Recovery::LostQuorum { from, peer, addresses_changed: *addresses_changed }
         }
         Recovery::Snapshot { file } => {

@@ -28,6 +28,7 @@ use crate::cluster::address::{self, Addresses, Typed, Url};
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::startup::{DataOwner, Start, StartFacts};
 use crate::cluster::state_folder::Phase;
+use crate::cluster::tls::TlsError;
 use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
@@ -100,6 +101,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
         Start::Found | Start::FoundAgain => tls.found()?,
+        _ if identity.is_member_without_tls() => {
+            tls.needs_token().map_err(|_| TlsError::PlainCluster)?;
+        }
         _ => tls.needs_token()?,
     }
     // If this host is not a member now, it may still have a member's certificate and rights from an
