@@ -29,6 +29,7 @@ use super::temporary_state::TemporaryState;
 use super::watch::vertices::Watches;
 use super::watch::{CommandEvents, Commands, FileWatcher, WatchEvent};
 use super::{EXIT_FAILED, EXIT_REFUSED, systemd, tell};
+use crate::cluster::leader::writes::NameClaim;
 use crate::cluster::shell::{StopMode, state_folder};
 use crate::cluster::{ClusterStatus, shell as cluster};
 use crate::engine::{Engine, Options};
@@ -153,6 +154,14 @@ impl Membership {
         }
     }
 
+    /// Returns this agent's claim to its host name. A standalone agent never has one.
+    fn name_claim(&self) -> watch::Receiver<Option<NameClaim>> {
+        match self {
+            Membership::Cluster(handle) => handle.name_claim.clone(),
+            Membership::Alone { .. } => watch::channel(None).1,
+        }
+    }
+
     /// Returns the handle that answers cluster requests. `None` on a standalone agent.
     fn operator(&self) -> Option<cluster::Operator> {
         match self {
@@ -210,8 +219,14 @@ impl RunningAgent {
         let (socket, heard) = listen(&membership, &store, &state_dir, changed, &granted)?;
         let (signals, keys) = (signals()?, follow_keys(store.clone()));
         let noop = settings.noop;
-        let tasks =
-            exchange::start(store.clone(), host.clone(), state_dir.clone(), noop, granted.clone());
+        let tasks = exchange::start(
+            store.clone(),
+            host.clone(),
+            state_dir.clone(),
+            noop,
+            granted.clone(),
+            membership.name_claim(),
+        );
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();
         let following = (&source.program.collect[..], accepted);

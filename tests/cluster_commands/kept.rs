@@ -8,6 +8,7 @@ use quorate::store::{Op, Store, Txn};
 use serde_json::Value;
 
 use super::hosts::{Host, LONG, Said, hosts, of, state_reset, up};
+use crate::support::wait_with;
 
 /// Writes a key through this host's etcd.
 fn put(host: &Host, key: &str, value: &str) {
@@ -217,6 +218,33 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
         !of(report, "h2")["member"].is_null() && of(report, "h2")["member"]["up"] == true
     });
     assert!(of(&report, "h3")["member"].is_null(), "{report}");
+}
+
+/// The snapshot still lists the lost host as online, for another minute.
+#[test]
+fn host_restored_on_a_new_machine_publishes_at_once() {
+    let start = |content: &str| {
+        let mut host = Host::new("h1");
+        host.graph(&format!(
+            "graph: g\nresources:\n  file:\n  - {{name: '@@a', path: /a, content: {content}}}\n"
+        ));
+        host.join(1, None);
+        host
+    };
+    let publishes = |host: &Host, content: &str| {
+        let get = || host.ask(&["exports", "get", "file[a]"]).all();
+        let status = || host.ask(&["status"]).all();
+        wait_with(30, status, || get().contains(content).then_some(()));
+    };
+    let mut lost = start("from-the-lost-host");
+    publishes(&lost, "from-the-lost-host");
+    let saved = lost.cluster(&["snapshot", "save", "--json"]).json();
+    lost.kill();
+    let new = start("from-the-new-host");
+    publishes(&new, "from-the-new-host");
+    let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
+    assert_eq!(said.code, 0, "{}", said.all());
+    publishes(&new, "from-the-new-host");
 }
 
 #[test]

@@ -72,7 +72,11 @@ impl Agent {
         let converged_after = Some(Duration::from_secs(1));
         Agent {
             host: host.clone(),
-            me: AgentInstance { instance: format!("{host}'s folder"), run: run.to_string() },
+            me: AgentInstance {
+                instance: format!("{host}'s folder"),
+                run: run.to_string(),
+                named_at: None,
+            },
             born,
             engine: Engine::new(Options { converged_after }),
             graph: Arc::default(),

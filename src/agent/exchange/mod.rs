@@ -14,6 +14,7 @@ use uuid::Uuid;
 use self::follower::{Follower, FollowerChannels, OwnRecords};
 use self::publisher::Publisher;
 use self::sealer::Sealer;
+use crate::cluster::leader::writes::NameClaim;
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::publish::presence::AgentInstance;
@@ -169,12 +170,16 @@ pub struct ExchangeTasks {
 ///
 /// `granted` includes the revision at which etcd authentication was enabled. The publisher rewrites
 /// any of its records that are older than this revision.
+///
+/// `name_claim` is set while the cluster reserves the host name for this agent. The publisher may
+/// then replace the presence record of an earlier agent with the same name.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,
     state_dir: PathBuf,
     noop: bool,
     granted: watch::Receiver<Arc<Site>>,
+    name_claim: watch::Receiver<Option<NameClaim>>,
 ) -> ExchangeTasks {
     let cancel = CancellationToken::new();
     let withdraw = Arc::new(AtomicBool::new(false));
@@ -220,9 +225,20 @@ pub fn start(
         let me = AgentInstance {
             instance: instance::instance(&state_dir).await,
             run: Uuid::new_v4().into(),
+            named_at: None,
         };
-        let publisher =
-            Publisher { store, host, me, noop, wanted, own, own_convergence, granted, view };
+        let publisher = Publisher {
+            store,
+            host,
+            me,
+            name_claim,
+            noop,
+            wanted,
+            own,
+            own_convergence,
+            granted,
+            view,
+        };
         publisher.run(sealer, stop, &leave).await;
     };
     let mut tasks = vec![tokio::spawn(following), tokio::spawn(publishing)];

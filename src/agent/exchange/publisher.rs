@@ -22,6 +22,7 @@ use super::follower::OwnRecords;
 use super::leases::Leases;
 use super::sealer::Sealer;
 use super::{PublishView, unix_now};
+use crate::cluster::leader::writes::NameClaim;
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::exchange::publish::plan::{PublishPlan, Session, StoredExports, WantedExport, plan};
 use crate::exchange::publish::presence::{AgentInstance, PresenceState, Rival, standing};
@@ -51,6 +52,7 @@ pub(super) struct Publisher {
     pub(super) store: Arc<dyn Store>,
     pub(super) host: HostName,
     pub(super) me: AgentInstance,
+    pub(super) name_claim: watch::Receiver<Option<NameClaim>>,
     pub(super) noop: bool,
     pub(super) wanted: watch::Receiver<Option<Vec<WantedExport>>>,
     pub(super) own: watch::Receiver<OwnRecords>,
@@ -148,6 +150,7 @@ impl Publisher {
                 || self.granted.has_changed().unwrap_or(false)
                 || sealer.must_reseal();
             state.clean &= !differs;
+            self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
             let mut own = self.own.borrow_and_update().clone();
             let since = self.granted.borrow_and_update().proved;
             if let Some(since) = since {
@@ -192,6 +195,7 @@ impl Publisher {
                 },
                 changed = self.own_convergence.changed() => if changed.is_err() { return },
                 Ok(()) = self.granted.changed() => state.clean = false,
+                Ok(()) = self.name_claim.changed() => {}
                 () = sealer.changed() => state.clean &= !sealer.seals(),
                 () = until => {}
             }

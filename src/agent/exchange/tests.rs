@@ -170,7 +170,7 @@ impl Site {
         let folder = self.folder.path().join(folder);
         let store: Arc<dyn Store> = self.store.clone();
         let granted = super::site::start(&store, None, &folder);
-        let exchange = start(store, host(name), folder, noop, granted);
+        let exchange = start(store, host(name), folder, noop, granted, watch::channel(None).1);
         exchange.follower.interest.send_replace(Some(interest(name, &["file"])));
         exchange
     }

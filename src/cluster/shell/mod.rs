@@ -159,6 +159,8 @@ pub struct ClusterHandle {
     pub store: Arc<dyn Store>,
     /// The status of this host, and of the cluster as this host sees it.
     pub status: watch::Receiver<ClusterStatus>,
+    /// This agent's claim to its host name, while it has one.
+    pub name_claim: watch::Receiver<Option<writes::NameClaim>>,
     /// The state directory, locked for as long as the handle lives.
     pub state: Arc<state_folder::StateFolder>,
     /// Answers requests about the cluster.

@@ -12,6 +12,9 @@ pub struct AgentInstance {
     pub instance: String,
     /// The ID of the agent's process.
     pub run: String,
+    /// The revision at which the cluster reserved the host name for this agent. `None` while the
+    /// agent has no such claim.
+    pub named_at: Option<i64>,
 }
 
 impl AgentInstance {
@@ -50,7 +53,7 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// The record is missing or has no lease, so this agent may write it.
+    /// The record is missing or outdated, so this agent may write it.
     Free {
         /// The revision of the key that has to be replaced, if there is one.
         replaces: Option<i64>,
@@ -78,9 +81,14 @@ pub fn standing(
     };
     match &present.presence {
         None => PresenceState::Taken { by: Rival::Unknown },
-        Some(other) if other.instance != me.instance => {
-            PresenceState::Taken { by: Rival::Instance(other.instance.clone()) }
-        }
+        Some(other) if other.instance != me.instance => match me.named_at {
+            // The other agent wrote the record, and then lost the host name to this agent. This
+            // happens when a host is reinstalled, or when a snapshot is restored on a new machine.
+            Some(at) if present.revision < at => {
+                PresenceState::Free { replaces: Some(present.revision) }
+            }
+            _ => PresenceState::Taken { by: Rival::Instance(other.instance.clone()) },
+        },
         Some(_) if is_copied(me, own, written) => PresenceState::Taken { by: Rival::Copy },
         Some(ours) => {
             PresenceState::Ours { lease, session: ours.session.clone(), revision: present.revision }
@@ -102,7 +110,7 @@ mod tests {
     use crate::exchange::records::host::{Presence, Publisher};
 
     fn me() -> AgentInstance {
-        AgentInstance { instance: "me".to_owned(), run: "r".to_owned() }
+        AgentInstance { instance: "me".to_owned(), run: "r".to_owned(), named_at: None }
     }
 
     #[test]
@@ -125,6 +133,18 @@ mod tests {
             let found = standing(&me(), present.as_ref(), &StoredExports::default(), 0);
             assert_eq!(found, wanted, "{present:?}");
         }
+    }
+
+    #[test]
+    fn presence_passes_only_to_a_newer_name_claim() {
+        let presence = Some(Presence::new("other", "s"));
+        let present = Present { presence, revision: 7, lease: Some(LeaseId(5)) };
+        let found = |at| {
+            let me = AgentInstance { named_at: Some(at), ..me() };
+            standing(&me, Some(&present), &StoredExports::default(), 0)
+        };
+        assert_eq!(found(8), PresenceState::Free { replaces: Some(7) });
+        assert_eq!(found(6), PresenceState::Taken { by: Rival::Instance("other".to_owned()) });
     }
 
     #[test]

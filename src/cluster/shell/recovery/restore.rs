@@ -73,7 +73,7 @@ async fn found(
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
             "{} contains no peer URLs, because this host was never a member; start its agent once \
-             without --seeds, stop it, and restore again",
+             with `quorate run empty` and its URLs, but without --seeds; then restore again",
             folder.path().display()
         )));
     }

@@ -374,9 +374,10 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
         Arc::clone(&agent.folder),
         Operator::new(&agent),
     );
+    let name_claim = agent.signals.claim.subscribe();
     let task = tokio::spawn(supervise(agent, first, stopped));
     let (store, status, state, operator) = handle_parts;
-    ClusterHandle { store, status, state, operator, orders, stop, task }
+    ClusterHandle { store, status, name_claim, state, operator, orders, stop, task }
 }
 
 /// Runs the cluster tasks until a stop is requested, and then shuts them down. If a task ends
