@@ -174,7 +174,9 @@ pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitt
             (voter.id, plan.clone(), fewer(&plan))
         }
     };
-    notes.push(match known.claim(host).is_some() {
+    // A name claim outlives its agent by some seconds, so the member must answer too.
+    let is_down = known.seen.voters.iter().any(|voter| voter.id == id && !voter.up);
+    notes.push(match known.claim(host).is_some() && !is_down {
         true => {
             format!("{host} is still running: it will archive its etcd data and become a spare")
         }
@@ -315,6 +317,17 @@ mod tests {
         }
         let said = judge(&seen("uuu"), "h1 h2 h3 h4", |known| remove(known, "h4", true));
         assert!(said.is_err_and(|why| why.contains("nothing to remove")));
+    }
+
+    #[test]
+    fn killed_voter_is_not_described_as_running() {
+        // The name claim of h3 lasts for some seconds after the host has failed.
+        let note = |states| {
+            let removal = judge(&seen(states), "h1 h2 h3", |known| remove(known, "h3", true));
+            removal.unwrap().notes.pop().unwrap()
+        };
+        assert!(note("uuu").starts_with("h3 is still running"));
+        assert!(note("uud").starts_with("if h3 returns"));
     }
 
     #[test]
