@@ -388,13 +388,19 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
-    let words: Vec<String> = actions.iter().map(|action| describe_one(action, wanted)).collect();
-    words.join(", ")
+    let words = actions.iter().map(|action| match action {
+        // After other steps, the word `created` alone would not say what was created.
+        Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
+            "file created".to_owned()
+        }
+        _ => describe_one(action, wanted),
+    });
+    words.collect::<Vec<_>>().join(", ")
 }
 
 fn describe_one(action: &Action, wanted: &Wanted) -> String {
     match action {
-        Action::MakeParents => "parents created".to_owned(),
+        Action::MakeParents => "parent directories created".to_owned(),
         Action::MakeDirectory(_) => "directory created".to_owned(),
         Action::MakeFile(_) | Action::Write { new: true, .. } => "created".to_owned(),
         Action::Write { new: false, .. } => "content written".to_owned(),

@@ -326,16 +326,22 @@ pub(super) fn describe(steps: &[Step]) -> String {
 
 fn count(steps: &[Step]) -> String {
     let of = |wanted: fn(&Step) -> bool| steps.iter().filter(|step| wanted(step)).count();
+    let directories = of(|step| matches!(step, Step::MakeDirectory(..)));
+    let removed = of(|step| matches!(step, Step::Remove(_) | Step::RemoveTree(_)));
     let counts = [
-        (of(|step| matches!(step, Step::MakeDirectory(..))), "directories created"),
-        (of(|step| matches!(step, Step::Write { .. })), "files written"),
-        (of(|step| matches!(step, Step::Link { .. })), "links set"),
-        (of(|step| matches!(step, Step::SetOwner(..))), "owners set"),
-        (of(|step| matches!(step, Step::SetMode(..))), "modes set"),
-        (of(|step| matches!(step, Step::Remove(_) | Step::RemoveTree(_))), "removed"),
+        (directories, ["subdirectory", "subdirectories"], "created"),
+        (of(|step| matches!(step, Step::Write { .. })), ["file", "files"], "written"),
+        (of(|step| matches!(step, Step::Link { .. })), ["link", "links"], "set"),
+        (of(|step| matches!(step, Step::SetOwner(..))), ["owner", "owners"], "set"),
+        (of(|step| matches!(step, Step::SetMode(..))), ["mode", "modes"], "set"),
+        (removed, ["entry", "entries"], "removed"),
     ];
-    let words = counts.iter().filter(|(number, _)| *number > 0);
-    words.map(|(number, what)| format!("{number} {what}")).collect::<Vec<_>>().join(", ")
+    let words = counts.into_iter().filter_map(|(number, [one, many], verb)| match number {
+        0 => None,
+        1 => Some(format!("1 {one} {verb}")),
+        _ => Some(format!("{number} {many} {verb}")),
+    });
+    words.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -101,7 +101,8 @@ fn odd_one(n: usize, desired: usize) -> String {
         true => format!("; with one more host, the cluster grows to {} voters", n + 2),
         false => String::new(),
     };
-    format!("stays a spare: {} voters would tolerate no more failures than {n} voters{gain}", n + 1)
+    let (even, odd) = (n + 1, counted(n, "voter"));
+    format!("stays a spare: {even} voters would tolerate no more failures than {odd}{gain}")
 }
 
 fn of_barred(barred: &UnusableReason) -> String {

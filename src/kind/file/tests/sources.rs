@@ -51,7 +51,7 @@ async fn source_tree_is_copied_and_repaired() {
     let scene = Scene::new();
     scene.source();
     let words = changed(scene.go("dst/", TREE).await);
-    assert!(words.starts_with("directory created, 2 directories created, 2 files"), "{words}");
+    assert!(words.starts_with("directory created, 2 subdirectories created, 2 files"), "{words}");
     assert_eq!((scene.read("dst/f"), mode(&scene.path("dst/sub/script"))), ("one".into(), 0o755));
     assert_eq!(fs::read_link(scene.path("dst/link")).unwrap(), Path::new("sub/script"));
     assert!(scene.path("dst/empty").is_dir());
@@ -161,7 +161,7 @@ async fn file_and_directory_replace_each_other_only_with_force() {
     assert!(error.contains("add `recurse: true`"), "{error}");
     assert!(scene.path("d/in/it").exists());
     let forced = [("content", "x"), ("force", "true"), ("recurse", "true")];
-    assert_eq!(changed(scene.go("d", &forced).await), "removed with all its content, created");
+    assert_eq!(changed(scene.go("d", &forced).await), "removed with all its content, file created");
     assert_eq!(scene.read("d"), "x");
     let directory = [("state", "exists")];
     assert!(scene.go("d/", &directory).await.unwrap_err().contains("add `force: true`"));
@@ -187,11 +187,11 @@ async fn directory_stays_until_its_replacement_is_written() {
     assert!(error.contains("another resource manages in/it in it"), "{error}");
     assert_eq!(scene.read("d/in/it"), "kept");
     scene.manage(&["d"]);
-    assert_eq!(changed(scene.go("d", &forced).await), "removed with all its content, created");
+    assert_eq!(changed(scene.go("d", &forced).await), "removed with all its content, file created");
     fs::remove_file(scene.path("d")).unwrap();
     fs::create_dir(scene.path("d")).unwrap();
     let forced = [("content", "x"), ("force", "true")];
-    assert_eq!(changed(scene.go("d", &forced).await), "removed, created", "empty directory");
+    assert_eq!(changed(scene.go("d", &forced).await), "removed, file created", "empty directory");
 }
 
 #[tokio::test]
@@ -328,7 +328,10 @@ async fn missing_parents_are_an_error_without_parents() {
     let error = scene.go("a/b/f", &[("content", "x")]).await.unwrap_err();
     assert!(error.contains("directory ~/a/ does not exist"), "{error}");
     let fields = [("content", "x"), ("parents", "true")];
-    assert_eq!(changed(scene.go("a/b/f", &fields).await), "parents created, created");
+    assert_eq!(
+        changed(scene.go("a/b/f", &fields).await),
+        "parent directories created, file created"
+    );
     assert_eq!((scene.read("a/b/f"), mode(&scene.path("a"))), ("x".into(), 0o755));
     assert_eq!(mode(&scene.path("a/b")), 0o755);
     assert_eq!(scene.go("a/b/f", &fields).await, Ok(Outcome::Unchanged));
@@ -344,7 +347,7 @@ async fn noop_accepts_missing_sources_and_makes_nothing() {
     scene.source();
     let before = scene.names();
     let words = would_change(scene.go("dst/", TREE).await);
-    assert!(words.starts_with("directory created, 2 directories created"), "{words}");
+    assert!(words.starts_with("directory created, 2 subdirectories created"), "{words}");
     let owned = [("content", "x"), ("owner", "nobody-of-that-name"), ("mode", "0600")];
     would_change(scene.go("f", &owned).await);
     would_change(scene.go("a/b/f", &[("content", "x"), ("parents", "true")]).await);
@@ -459,7 +462,10 @@ async fn links_of_the_agent_s_own_user_on_the_way_are_passed() {
     fs::create_dir(scene.path("run")).unwrap();
     symlink("run", scene.path("var")).unwrap();
     let fields = [("content", "x"), ("parents", "true")];
-    assert_eq!(changed(scene.go("var/a/b/f", &fields).await), "parents created, created");
+    assert_eq!(
+        changed(scene.go("var/a/b/f", &fields).await),
+        "parent directories created, file created"
+    );
     assert_eq!(scene.go("var/a/b/f", &fields).await, Ok(Outcome::Unchanged));
     assert_eq!(scene.read("run/a/b/f"), "x");
     let gone = [("state", "absent"), ("recurse", "true")];

@@ -181,7 +181,7 @@ fn many_steps_are_counted() {
     let wants: Vec<(&str, Form)> = names.iter().map(|name| (*name, Form::File)).collect();
     let there = [("z", Thing::Special)];
     let purge = Terms { purge: true, ..Terms::default() };
-    assert_eq!(words(&there, &wants, &purge).unwrap(), "5 files written, 1 removed");
+    assert_eq!(words(&there, &wants, &purge).unwrap(), "5 files written, 1 entry removed");
 }
 
 /// An entry of a small simulated file system.

@@ -174,8 +174,8 @@ fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     if size.is_multiple_of(2) {
         let text = format!(
             "one new node would not become a voter, because {size} voters tolerate no more \
-             failures than {} voters. Add {} instead: --count {}",
-            size - 1,
+             failures than {}. Add {} instead: --count {}",
+            counted(size - 1, "voter"),
             counted(added + 1, "node"),
             added + 1
         );
