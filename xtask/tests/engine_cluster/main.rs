@@ -226,6 +226,10 @@ fn copies(demo: &Named) {
     let mut copy = demo.command(&["cp", "h1:/srv/new/x", "../beside"]);
     assert!(copy.current_dir(below).status().unwrap().success());
     assert_eq!(std::fs::read(folder.path().join("beside")).unwrap(), b"content\n");
+    demo.expect(0, &["exec", "h1", "--", "umask 077 && echo secret >/root/token"]);
+    demo.expect(0, &["cp", "h1:/root/token", "h2:/srv/"]);
+    let copied = demo.expect(0, &["exec", "h2", "--", "stat -c %a /srv/token; cat /srv/token"]);
+    assert_eq!(copied, "600\nsecret\n");
     demo.expect(0, &["exec", "h1", "--", "ln -s x /srv/new/link"]);
     let text = demo.expect(1, &["cp", "h1:/srv/new/link", back.to_str().unwrap()]);
     assert!(text.contains("is neither a file nor a directory"), "{text}");

@@ -1,5 +1,6 @@
-//! `cluster cp`: copies files between this machine and nodes.
+//! `cluster cp`: copies files to, from and between nodes.
 
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -45,30 +46,60 @@ pub(crate) async fn copy(
 ) -> anyhow::Result<Vec<String>> {
     match (end(from), end(to)) {
         (End::Here(from), End::There(node, to)) => {
-            let named = if node == "all" { vec![] } else { vec![node] };
-            let nodes = find::nodes(engine, cluster, &named).await?;
-            let mut lines = Vec::new();
-            for (node, container) in nodes {
-                let to = into_folder(engine, &container, &from, &to).await?;
-                for (path, bytes, mode) in read(&from, &to)? {
-                    put(engine, &container, &path, &bytes, mode).await?;
-                }
-                lines.push(format!("{} to {node}:{to}", from.display()));
-            }
-            Ok(lines)
+            let targets = to_nodes(engine, cluster, &from, (&node, &to)).await?;
+            Ok(targets.iter().map(|target| format!("{} to {target}", from.display())).collect())
         }
         (End::There(node, from), End::Here(to)) => {
-            let nodes = find::nodes(engine, cluster, std::slice::from_ref(&node)).await?;
-            for (node, container) in nodes {
-                fetch(engine, &node, &container.id, &from, &to).await?;
-            }
+            from_node(engine, cluster, (&node, &from), &to).await?;
             Ok(vec![format!("{node}:{from} to {}", to.display())])
         }
-        _ => Err(Exit::error(
+        (End::There(source, from), End::There(node, to)) => {
+            // Only this user can read the directory, because the file may be a join token.
+            let private = std::fs::Permissions::from_mode(0o700);
+            let folder = tempfile::Builder::new().permissions(private).tempdir()?;
+            let name = Path::new(&from).file_name().unwrap_or("copy".as_ref());
+            let between = folder.path().join(name);
+            from_node(engine, cluster, (&source, &from), &between).await?;
+            let targets = to_nodes(engine, cluster, &between, (&node, &to)).await?;
+            Ok(targets.iter().map(|target| format!("{source}:{from} to {target}")).collect())
+        }
+        (End::Here(_), End::Here(_)) => Err(Exit::error(
             2,
-            "exactly one of the two paths must be in a node: cp SRC H:DST, or cp H:SRC DST",
+            "at least one of the two paths must be in a node: cp SRC H:DST, or cp H:SRC DST",
         )),
     }
+}
+
+/// Copies a local path to one node, or to `all`. Returns each target as `H:PATH`.
+async fn to_nodes(
+    engine: &Engine,
+    cluster: &str,
+    from: &Path,
+    (node, to): (&str, &str),
+) -> anyhow::Result<Vec<String>> {
+    let named = if node == "all" { vec![] } else { vec![node.to_owned()] };
+    let mut targets = Vec::new();
+    for (node, container) in find::nodes(engine, cluster, &named).await? {
+        let to = into_folder(engine, &container, from, to).await?;
+        for (path, bytes, mode) in read(from, &to)? {
+            put(engine, &container, &path, &bytes, mode).await?;
+        }
+        targets.push(format!("{node}:{to}"));
+    }
+    Ok(targets)
+}
+
+/// Copies a path in a node to this machine.
+async fn from_node(
+    engine: &Engine,
+    cluster: &str,
+    (node, from): (&str, &str),
+    to: &Path,
+) -> anyhow::Result<()> {
+    for (node, container) in find::nodes(engine, cluster, &[node.to_owned()]).await? {
+        fetch(engine, &node, &container.id, from, to).await?;
+    }
+    Ok(())
 }
 
 /// Returns the target path of a copy. If `from` is a file and `to` is a folder in a running node,
@@ -108,7 +139,6 @@ fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
                 pending.push((entry.path(), format!("{target}/{name}")));
             }
         } else {
-            use std::os::unix::fs::PermissionsExt;
             let bytes = std::fs::read(&path).map_err(|e| missing(e, &path))?;
             files.push((target, bytes, data.permissions().mode() & 0o7777));
         }
@@ -213,9 +243,11 @@ pub(crate) async fn fetch(
         match kind {
             tar::EntryType::Directory => std::fs::create_dir_all(&place)?,
             tar::EntryType::Regular => {
-                let mut bytes = Vec::new();
-                std::io::Read::read_to_end(&mut entry, &mut bytes)?;
-                std::fs::write(&place, bytes)?;
+                // A new file gets the permissions of its source, so that a secret stays private.
+                let mode = (entry.header().mode()? & 0o777) | 0o600;
+                let mut options = std::fs::File::options();
+                options.write(true).create(true).truncate(true).mode(mode);
+                std::io::copy(&mut entry, &mut options.open(&place)?)?;
             }
             _ => {}
         }
