@@ -507,9 +507,7 @@ fn engine(settings: &Settings, state_dir: &Path) -> Engine {
 fn log_start(settings: &Settings, state_dir: &Path) {
     let graph = match &settings.input {
         Input::Yaml(path) => path.display().to_string(),
-        Input::Empty if settings.cluster.is_some() => {
-            "the deploys that target this host".to_owned()
-        }
+        Input::Empty if settings.cluster.is_some() => "the cluster's deploys".to_owned(),
         Input::Empty => "an empty graph".to_owned(),
     };
     tracing::info!("{} runs {graph}; state directory: {}", settings.host, state_dir.display());

@@ -40,8 +40,9 @@ Examples:
   quorate host list --json
 
 STATE is `present` if the host's agent is connected to the store, `gone` if it is not, or \
-`decommissioned`. A host that is gone stays in the list only while it has labels or exports. In \
-JSON, each host has the keys host, present, decommissioned, sealable, labels and exports.";
+`decommissioned`. A host that is gone stays in the list only if it has labels or exports, or is \
+decommissioned. In JSON, each host has the keys host, present, decommissioned, sealable, \
+labels and exports.";
 
 #[derive(Subcommand)]
 enum Verb {

@@ -135,7 +135,7 @@ impl HostState {
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
             HostState::Converged(None) if newest.is_some() => {
-                "converged; no deploy targets this host".to_owned()
+                "converged; this host has no deploy".to_owned()
             }
             HostState::Converged(Some(id)) if newest != Some(*id) => {
                 format!("converged on deploy {id}")

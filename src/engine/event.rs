@@ -102,8 +102,8 @@ pub enum Command {
         vertex: VertexId,
         /// The run id to return in [`Event::Finished`].
         run: RunId,
-        /// Whether this run is a refresh: since the last successful run, a predecessor that
-        /// notifies this vertex has changed something.
+        /// Whether this run is a refresh. That is the case if a predecessor has sent a notification
+        /// since the last successful run.
         refresh: bool,
         /// Values from other resources that replace fields of this one.
         received: Fields,

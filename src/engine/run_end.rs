@@ -54,9 +54,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The event that triggered this run took no rate limit token, because the previous run
-            // seemed to have caused it. But this run changed something or failed, so the event had
-            // another cause. Take the token now.
+            // This run started without a rate limit token, because its event looked like an echo of
+            // the previous run. But this run changed something or failed, so the event was not an
+            // echo. Take the token now.
             bucket.take_in_advance(now);
         }
         match end.result {

@@ -86,8 +86,8 @@ pub(super) struct VertexState {
     pub(super) counted_as_check: bool,
     /// This vertex is included in the engine's count of limited retries.
     pub(super) counted_as_retry: bool,
-    /// True if the vertex is new, or has failed or been blocked since its last successful run. If
-    /// so, its failed successors run again after its next successful run.
+    /// True if the vertex is new, or has failed or been blocked since its last successful run. When
+    /// such a vertex succeeds, the engine retries the successors that have failed.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.
@@ -346,8 +346,8 @@ impl VertexState {
         self.pending_change || matches!(&self.phase, Phase::Running(run) if run.pending_change)
     }
 
-    /// Whether the successors must be notified after a successful run. They must be if the run
-    /// changed something, or if they have not been notified of an earlier change yet.
+    /// Whether the successors must be notified after a successful run. True if the run changed
+    /// something, or if the notification of an earlier change is still pending.
     pub(super) fn counts_as_change(&self, run: &Run, outcome: &Outcome) -> bool {
         match outcome {
             _ if self.meta().noop => false,

@@ -75,8 +75,8 @@ pub(super) struct OpenDirectory<'a> {
 }
 
 /// Caches the last opened directory for later runs of resources. Clones share the cache. A resource
-/// that depends on another resource opens the directory again, because the other resource may have
-/// changed where the path leads.
+/// with dependencies opens its directory again, because a dependency may have replaced the
+/// directory.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 

@@ -402,8 +402,8 @@ impl PathsInGraph {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether the list is reliable (see [`PathsInGraph::as_sure`]). If it is unreliable, a purge
-    /// keeps the files that the directory contained before its first purge.
+    /// Whether the list is reliable (see [`PathsInGraph::as_sure`]). With an unreliable list,
+    /// `purge` keeps the files that already existed at its first run.
     pub fn is_sure(&self) -> bool {
         self.sure
     }

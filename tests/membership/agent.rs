@@ -45,8 +45,7 @@ pub(crate) struct Agent {
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
     ladder: Option<Leave>,
-    /// When the agent planned its shutdown, and whether the plan predicted that it would leave the
-    /// cluster.
+    /// The time of the shutdown plan, and whether the agent planned to leave the cluster.
     plan: Option<(u64, bool)>,
     /// Whether the agent was asked to stop during a period without faults.
     pub(crate) calm: bool,

@@ -494,9 +494,9 @@ impl World {
         }
     }
 
-    /// Deletes the data of a member, but only if the cluster can tolerate the loss. The cluster
-    /// cannot tolerate it while a healthy voter is being removed: the controller may base that
-    /// removal on an observation that is two seconds old.
+    /// Deletes the data of a member, but only if the cluster can tolerate the loss. Does nothing
+    /// while the controller removes a healthy voter. The controller could miss the loss, because
+    /// its view may be two seconds old.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

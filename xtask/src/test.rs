@@ -114,8 +114,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
-/// immediately. Otherwise, the output of each kind is printed when it has ended. If a kind cannot
-/// run, its entry in the returned list is an `Err` that holds a row for the results table.
+/// immediately. Otherwise, the output of each kind is printed when it has ended. If a kind of test
+/// cannot run, its entry is an `Err` with a row for the results table.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,

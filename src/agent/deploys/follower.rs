@@ -203,8 +203,8 @@ impl Follower {
         let Some(previous) = self.reader.stored(saved).await else {
             tracing::error!(
                 id,
-                "lost contact with the cluster after a deploy; cannot read the previous deploy, \
-                 so this host cannot return to it"
+                "the cluster became unreachable after this deploy; cannot roll back, because the \
+                 previous deploy is unreadable"
             );
             return self.save(state).await;
         };

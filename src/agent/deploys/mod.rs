@@ -159,8 +159,8 @@ impl DeployFollower {
         }
     }
 
-    /// Whether this deploy is saved in the state directory, so that the agent can apply it after a
-    /// restart even if the store is unreachable.
+    /// Whether this deploy is saved in the state directory. After a restart, the agent can apply a
+    /// saved deploy without the store.
     pub(super) fn has_saved(&self, running: Option<&RunningDeploy>) -> bool {
         self.saved.borrow().as_ref() == running
     }
@@ -221,7 +221,7 @@ impl DeployFollower {
         match deploy {
             _ if was == running => {}
             Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
-            None => tracing::info!("no deploy targets this host any more"),
+            None => tracing::info!("this host no longer has a deploy"),
         }
     }
 }

@@ -40,7 +40,7 @@ pub(in crate::agent) async fn keep(
     match write_from_task(&path, write_removals(&pending), Survives::Restart).await {
         Ok(()) => *kept = pending,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot save pending removals");
+            tracing::warn!(path = %path.display(), %error, "cannot save the pending removals");
         }
     }
 }

@@ -165,8 +165,8 @@ pub struct ExchangeTasks {
 /// Starts the tasks that publish the exports of `host` to `store` and follow the exports of all
 /// hosts. With `noop`, nothing is written.
 ///
-/// `state_dir` holds the cached exports and the agent's identity. The identity lets an agent that
-/// restarts within 60 s keep its presence record, so that its host stays listed as online.
+/// `state_dir` holds the cached exports and the agent's identity. If the agent restarts within 60
+/// s, it recognizes its presence record by this identity. So the host stays listed as online.
 ///
 /// `granted` includes the revision at which etcd authentication was enabled. The publisher rewrites
 /// any of its records that are older than this revision.

@@ -1,8 +1,8 @@
 //! Detects resources that another program or host keeps changing back. Their runs are delayed, and
 //! the conflict is reported once.
 //!
-//! A resource that changes its own watched files cannot be distinguished from such a conflict, so
-//! its runs are delayed too.
+//! The agent cannot tell who made a change. So it also delays a resource that keeps changing its
+//! own watched files.
 
 use std::collections::BTreeMap;
 

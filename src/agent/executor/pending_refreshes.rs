@@ -50,7 +50,7 @@ impl Executor {
         let bytes = serde_json::to_vec(&lines).unwrap_or_default();
         let path = self.surroundings.state_dir.join(FILE);
         if let Err(error) = write_from_task(&path, bytes, Survives::Restart).await {
-            tracing::warn!(path = %path.display(), %error, "cannot save pending refreshes");
+            tracing::warn!(path = %path.display(), %error, "cannot save the pending refreshes");
         }
     }
 }

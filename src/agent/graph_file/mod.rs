@@ -164,7 +164,7 @@ impl GraphFile {
         self.read.ended()
     }
 
-    /// Whether the change that was read is a retry, which is logged only if it succeeds.
+    /// Whether the last read of the file was a retry. A retry is logged only if it succeeds.
     pub(super) fn take_retry(&mut self) -> bool {
         std::mem::take(&mut self.retries)
     }

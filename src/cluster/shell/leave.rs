@@ -89,14 +89,14 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "this host stays a member: it is the only voter, or it cannot be removed because \
-                 too few voters are reachable"
+                "this host stays a member, because it is the only voter or the cluster has no \
+                 quorum"
             );
         }
         LeaveReport::HandsOn => {
             tracing::info!(
-                "this host is the only voter, so it leaves only after another host replaces it; \
-                 to stop waiting, send SIGTERM or press Ctrl-C again"
+                "waiting for another host to replace this host, because it is the only voter; to \
+                 stop waiting, press Ctrl-C again or send SIGTERM"
             );
         }
         LeaveReport::Unfinished => {
@@ -291,8 +291,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "no other voter can take over, so the cluster will have no leader until this host is \
-             back; before stopping this host for a long time, run `quorate cluster leave`"
+            "the cluster will have no leader until this host is back, because no other voter can \
+             take over; for a long absence, run `quorate cluster leave` first"
         );
     }
     false

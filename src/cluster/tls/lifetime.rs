@@ -9,7 +9,7 @@ pub const HOST: u64 = 90 * DAY;
 pub const AUTHORITY: u64 = 3650 * DAY;
 /// How far the start of a certificate's validity is backdated, since clocks differ.
 pub const BACKDATED: u64 = HOUR;
-/// How long before its expiry a certificate causes a warning, if the agent cannot renew it.
+/// The agent warns this long before a certificate expires, if it cannot renew the certificate.
 pub const WARN: u64 = 14 * DAY;
 
 /// The time in which a certificate is valid, in seconds since 1970.

@@ -29,7 +29,8 @@ pub struct MemberStatus {
     pub cluster: u64,
     /// The member's id.
     pub member: u64,
-    /// The id of the leader; 0 without one, [`SOMEBODY`] if the member does not name it.
+    /// The ID of the leader. It is 0 if there is no leader, and [`SOMEBODY`] if there is a leader
+    /// whose ID is unknown.
     pub leader: u64,
     /// The raft term.
     pub term: u64,

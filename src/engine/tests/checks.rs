@@ -75,8 +75,8 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock of this vertex that cannot admit another run. Each other vertex that waits
-    /// for the lock counts as a holder if `before` says that it is ahead in the queue.
+    /// Returns a lock of this vertex that cannot admit another run. Vertices that are ahead in the
+    /// queue also count as holders of the lock. `before` selects these vertices.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -89,8 +89,7 @@ impl Model {
         })
     }
 
-    /// Why a vertex may not start a run, apart from pauses and locks; `None` if it has to start
-    /// one.
+    /// Returns why a vertex cannot run now, or `None` if it must run. Ignores pauses and locks.
     pub(super) fn obstacle(&self, id: &ResourceId, states: &States<'_>) -> Option<String> {
         let life = &self.vertices[id];
         if life.watch != Some(Ok(())) {

@@ -171,8 +171,7 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Tells the collector that `program` has the same content as the graph file of the last step,
-    /// so that it does not count as changed.
+    /// Marks `program` as unchanged: it has the same content as the graph file of the last step.
     pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
         self.program = Arc::downgrade(program);
     }

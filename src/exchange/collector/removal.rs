@@ -181,9 +181,9 @@ fn removal(
 /// list contains the inverses of the resources in `collected`, and the removals in `before` that
 /// are still pending.
 ///
-/// The list omits resources that this host exports itself, because their exports would look
-/// withdrawn until the restarted agent has published them again. The list is stored on disk, so it
-/// also omits each inverse with a field that could be secret.
+/// The list omits this host's own exports. After a restart, they would look withdrawn until the
+/// agent publishes them again. The list is stored on disk, so it also omits each inverse with a
+/// field that could be secret.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

@@ -130,8 +130,8 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// The export lifetimes that have not expired yet. Each entry is a host and the number of
-    /// seconds for which its exports stay live after it has gone offline.
+    /// The export lifetimes that have not expired yet. Each entry is a host and a lifetime in
+    /// seconds. The lifetime starts when the host goes offline.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

@@ -1,6 +1,5 @@
-//! The kind `exec`: runs a command if its guards allow it. Without a guard, the command runs when
-//! the resource starts, when a watch reports an event, and when an edge with `notify` refreshes the
-//! resource.
+//! The kind `exec`: runs a command if its guards allow it. Without a guard, the command runs at the
+//! start, after each event of a watch, and after each refresh.
 //!
 //! The resource watches `creates`, `mtimes`, `watchfiles`, and the output of `watchcmd`. Without a
 //! shell, the command is split at white space, and quotes have no meaning. `args` are passed

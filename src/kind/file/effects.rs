@@ -95,9 +95,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
         job.ways.forget();
-        // Check the path again, but do not cache its directory. An attempt that uses a cached
-        // directory treats every error as a race, so the next attempt could not recognize a real
-        // failure.
+        // Check the path again, but do not cache its directory. With a cached directory, the next
+        // attempt would treat every error as a race, and would miss a real failure.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -409,8 +409,9 @@ fn ends(file: &mut File) -> io::Result<()> {
 }
 
 /// The mode with which a file is created. If a final mode is given, the file normally stays private
-/// (0600) until it has its final owner and mode. As an exception, a new file gets its final mode at
-/// once if it needs no `chown` and only its owner may write to it. This saves a system call.
+/// (0600) until it has its final owner and mode. A new file gets its final mode at once if two
+/// conditions hold: the owner needs no change, and the mode lets only the owner write. This saves a
+/// system call.
 fn first_mode(rights: Rights, new: bool) -> Mode {
     Mode::from_bits_truncate(match rights.mode {
         None => 0o666,
@@ -441,9 +442,10 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
-/// The mode that a new file or directory would have with a umask of 022, or `None` if no `chmod` is
-/// needed. Setting this mode cancels the effect of the agent's real umask. `first` is the mode that
-/// was requested at creation. A mode that comes from the directory's default ACL is left unchanged.
+/// The default mode of a new file or directory, assuming a umask of 022. Returns `None` if no
+/// `chmod` is needed. Setting this mode cancels the effect of the agent's real umask. `first` is
+/// the mode that was requested at creation. A mode that comes from the directory's default ACL is
+/// left unchanged.
 fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {

@@ -44,7 +44,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Checks a condition after each change; returns whether it held before `until`.
+    /// Waits until `holds` returns true, and checks it after each change. Returns false if the
+    /// deadline `until` passes first.
     pub(super) fn wait(&self, until: Instant, holds: impl Fn() -> bool) -> anyhow::Result<bool> {
         while !holds() {
             if Instant::now() >= until {

@@ -16,7 +16,7 @@ use crate::paths::{self, Exit};
 /// The options of `cargo xtask book build`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Build {
-    /// Fail unless the whole book passed `book verify` on this commit and there were no uncommitted
+    /// Require that the whole book has passed `book verify` on this commit, without uncommitted
     /// changes
     #[arg(long)]
     require_provenance: bool,

@@ -79,7 +79,7 @@ pub(crate) enum Verb {
         #[arg(last = true)]
         command: Vec<String>,
     },
-    /// Copy files between this machine and nodes
+    /// Copy files to, from or between nodes
     Cp {
         /// The source: a path on this machine, or H:PATH for a path in node H
         source: String,
@@ -124,8 +124,8 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters left behind by commands that were killed
     Gc {
-        /// If `gc` cannot tell whether the command that created a cluster still runs (for example
-        /// on another machine), remove the cluster only after it reaches this age
+        /// Minimum age for removing a cluster that may still be in use, for example from another
+        /// machine
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed

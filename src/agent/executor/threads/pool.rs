@@ -1,8 +1,9 @@
 //! Threads for blocking runs. The pool uses one thread for each processor. It adds more threads
 //! only while the existing ones hang.
 //!
-//! When a thread has results to report, it polls the agent's loop itself. That poll often submits
-//! the thread's next run, so that no other thread has to wake up.
+//! When a thread has results to report, it polls the agent's loop itself. During that poll, the
+//! loop often submits the next run. The same thread takes this run, so no other thread has to wake
+//! up.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};

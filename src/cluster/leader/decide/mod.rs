@@ -33,9 +33,9 @@ pub struct Voter {
     pub dead: bool,
     /// The voter has asked to leave.
     pub leaving: bool,
-    /// The voter was added manually, for example with `etcdctl`. The controller assumes this if,
-    /// for a whole minute, the voter has had neither a nomination record nor a member name that an
-    /// agent generated.
+    /// The voter was added manually, for example with `etcdctl`. An agent that joins gets a
+    /// nomination record, and generates its member name. A voter counts as manually added if it
+    /// lacks both for a whole minute.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,

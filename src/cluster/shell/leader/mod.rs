@@ -200,8 +200,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // Also wake up when `claim` changes. The watch on the store is not enough: when this host
-        // claims its host name, the watch event arrives before `claim` is updated.
+        // Also wake up when `claim` changes. The watch on the store is not enough: it reports this
+        // host's new name claim before `claim` is updated.
         let news = async {
             tokio::select! {
                 () = woken => {}

@@ -30,8 +30,8 @@ const READY_POLL: Duration = Duration::from_millis(30);
 const LEARNER_POLL: Duration = Duration::from_millis(200);
 const VOTER_POLL: Duration = Duration::from_secs(1);
 
-/// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start,
-/// because it would vote in elections although it has lost writes that it acknowledged.
+/// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start.
+/// The member has lost acknowledged writes, so it must not vote in elections.
 pub(crate) fn is_forgetful(agent: &Context) -> bool {
     matches!(agent.folder.identity().phase, Phase::Member | Phase::Leaving)
         && agent.folder.data() != DataOwner::Ours

@@ -55,7 +55,7 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
 }
 
 /// Checks that the quorum is lost, as far as a running agent can tell. Returns false if the agent
-/// cannot finish the check, so that the recovery has to do it later.
+/// cannot finish the check. The recovery then repeats the check later.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     if view.quorum {

@@ -129,9 +129,8 @@ impl Refusals {
             ..REFUSALS => tracing::warn!(%from, "join request rejected: {refusal}"),
             REFUSALS => {
                 tracing::warn!(
-                    "too many join requests were rejected; further rejections are not logged for \
-                     up \
-                     to a minute"
+                    "too many rejected join requests; logging of rejections pauses for up to a \
+                     minute"
                 )
             }
             _ => {}

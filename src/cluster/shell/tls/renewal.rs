@@ -154,8 +154,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Wait until every host reports its public key. A host that reports no key runs an
-            // earlier quorate version, and could not become a member once `members_only` is set.
+            // Wait until every host reports its public key. A host without a reported key runs an
+            // earlier quorate version. With `members_only`, such a host could not become a member.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())
@@ -166,7 +166,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot save the setting that restricts the peer port to members: {why}"
+                    "cannot close the peer port to non-members: cannot save the setting: {why}"
                 );
             }
         }

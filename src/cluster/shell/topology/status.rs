@@ -65,8 +65,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let mut known = agent.folder.remembered_endpoints();
     let mut met = Vec::new();
     if known.is_empty() {
-        // List the members now, so that the status can name them even if they all stop before the
-        // first probe.
+        // List the members now, because they could all stop before the first probe. The status can
+        // then still name them.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
         drop(timeout(FORMS, agent.signals.asked.notified()).await);

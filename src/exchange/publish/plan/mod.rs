@@ -315,8 +315,8 @@ impl Writer<'_> {
     }
 
     /// Whether the store already has this record. The record may come from an interrupted
-    /// publication. Returns false if the stored record has a higher generation than this plan
-    /// writes, because collecting hosts would not accept that record.
+    /// publication. Returns false if the generation of the stored record is higher than the plan's
+    /// generation. Collecting hosts would reject such a record.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)

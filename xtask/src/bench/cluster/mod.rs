@@ -28,22 +28,35 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `cluster` or `collect`: measure only these rows of the result table, for example
-    /// `A1,A7`
+    /// With `cluster` or `collect`: measure only these rows, for example `A1,A7`
     ///
-    /// By default, `cluster` measures A1 (a cluster forms), A1-crowd (twenty agents form a
-    /// cluster), A2 (two agents use one state directory), A6 (a joining host hangs), A7 (the leader
-    /// fails), A8 (resizing), A10 (stopping), A11 (rolling restart), A12 (cold restart), A22 (an
-    /// agent is killed) and G16 (formation, growth and leader failure with short etcd timeouts).
+    /// Rows marked with * run only if you name them.
     ///
-    /// For `cluster`, you can also select A1-random (hosts start in random order), A7-disk (the
-    /// leader's disk stalls; needs root), A25 (many agents), A26 (soak test), A27 (deploy to all
-    /// hosts) and A28 (memory use after many deploys).
+    /// Rows of `cluster`:
+    ///   A1          a cluster forms
+    ///   A1-crowd    twenty agents form a cluster
+    ///   A1-random*  hosts start in random order
+    ///   A2          two agents use one state directory
+    ///   A6          a joining host hangs
+    ///   A7          the leader fails
+    ///   A7-disk*    the leader's disk stalls (needs root)
+    ///   A8          the number of voters changes
+    ///   A10         agents stop
+    ///   A11         agents restart one at a time
+    ///   A12         the whole cluster restarts
+    ///   A22         an agent is killed
+    ///   A25*        many agents join
+    ///   A26*        soak test
+    ///   A27*        a deploy reaches all hosts
+    ///   A28*        memory use after many deploys
+    ///   G16         formation, growth and leader failure with short etcd timeouts
     ///
-    /// By default, `collect` measures S11 (an export reaches other hosts), S12 (one host has many
-    /// exports) and G14 (one of ten thousand exports changes). You can also select `containers`
-    /// (like S11, but between containers).
-    #[arg(long, value_delimiter = ',', value_name = "ROWS")]
+    /// Rows of `collect`:
+    ///   S11          an export reaches other hosts
+    ///   S12          one host has many exports
+    ///   G14          one of ten thousand exports changes
+    ///   containers*  like S11, but between containers
+    #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// With `cluster`: measure without TLS
     #[arg(long)]

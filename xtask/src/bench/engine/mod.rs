@@ -31,10 +31,17 @@ pub(super) struct Options {
     quick: bool,
     /// With `engine`: run only these scenarios, for example `S1,S7`
     ///
-    /// The scenarios are S1 (first apply), S2 (run without changes), S3 (chain of dependencies), S4
-    /// (fan-out and fan-in), S5 (random dependencies), S6 (start-up), S7 (file repair), S8
-    /// (reaction time while a resource is busy) and S9 (idle agent).
-    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    /// Scenarios:
+    ///   S1  first apply
+    ///   S2  run without changes
+    ///   S3  chain of dependencies
+    ///   S4  fan-out and fan-in
+    ///   S5  random dependencies
+    ///   S6  start-up
+    ///   S7  file repair
+    ///   S8  reaction time while a resource is busy
+    ///   S9  idle agent
+    #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
     /// With `engine`: numbers of resources; each number is measured separately [default:
     /// 100,1000,10000]

@@ -225,8 +225,8 @@ pub(crate) fn alone(
     Err(Exit::error(Exit::USAGE, text))
 }
 
-/// Whether one node cannot send to another one, because of a cut or because one of them is
-/// unplugged.
+/// Whether the traffic from one node to another is blocked. The cause is a cut or an unplugged
+/// node.
 pub(crate) fn parts(node: u8, peer: u8, cuts: &BTreeSet<Cut>) -> bool {
     let ends = [(node, peer), (node, node), (peer, peer)];
     node != peer && cuts.iter().any(|cut| ends.contains(&(cut.node, cut.peer)))
