@@ -123,6 +123,9 @@ impl Agent {
                     format!("{} not published yet", counted(unpublished, "export"))
                 }
                 StoreState::Live => "the exports of other hosts are being read".to_owned(),
+                StoreState::Stale if self.exchange.distrusts_store() => {
+                    "the store has not been accepted yet".to_owned()
+                }
                 StoreState::Stale => "the store does not answer".to_owned(),
                 StoreState::Syncing => "the store has not been read yet".to_owned(),
             });

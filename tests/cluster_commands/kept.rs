@@ -2,6 +2,7 @@
 //! nothing is deleted.
 
 use std::path::Path;
+use std::time::Duration;
 
 use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::{Op, Store, Txn};
@@ -245,6 +246,41 @@ fn host_restored_on_a_new_machine_publishes_at_once() {
     let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
     assert_eq!(said.code, 0, "{}", said.all());
     publishes(&new, "from-the-new-host");
+}
+
+/// The new host has never seen the exports, and ignores the restored store until it is accepted.
+#[test]
+fn restore_on_a_new_machine_keeps_a_gathered_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let (site, list) = (folder.path().join("site.yaml"), folder.path().join("list"));
+    let graph = "graph: g\nresources:\n  kv:\n  - {name: '@@a', value: x}\ncollect:\n\
+        - kind: kv\n  gather: {kind: file, name: list, path: LIST, content: \
+        '{% for e in exports %}{{ e.name }}{% endfor %}'}\n";
+    std::fs::write(&site, graph.replace("LIST", list.to_str().unwrap())).unwrap();
+    let listed = || std::fs::read_to_string(&list).unwrap_or_default();
+    let status = |host: &Host, text: &str| {
+        let status = || host.ask(&["status"]).all();
+        wait_with(LONG.as_secs(), status, || status().contains(text).then_some(status()))
+    };
+    let mut lost = hosts(1, 1).remove(0);
+    assert_eq!(lost.ask(&["deploy", site.to_str().unwrap()]).code, 0);
+    wait_with(LONG.as_secs(), listed, || (listed() == "a").then_some(()));
+    let saved = lost.cluster(&["snapshot", "save", "--json"]).json();
+    lost.kill();
+    let new = hosts(1, 1).remove(0);
+    status(&new, "converged  yes");
+    let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
+    assert_eq!(said.code, 0, "{}", said.all());
+    status(&new, "1 exported");
+    // The agent waits 5 s for more exports before it gathers them. No event marks the end of this
+    // wait if the file stays as it is.
+    std::thread::sleep(Duration::from_secs(7));
+    let waiting = status(&new, "quorate collect accept --store");
+    assert_eq!(listed(), "a", "{waiting}");
+    assert!(!waiting.contains("the store does not answer"), "{waiting}");
+    std::fs::remove_file(&list).unwrap();
+    assert_eq!(new.ask(&["collect", "accept", "--store"]).code, 0);
+    wait_with(LONG.as_secs(), listed, || (listed() == "a").then_some(()));
 }
 
 #[test]

@@ -468,6 +468,12 @@ impl Follower {
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
+            // An untrusted store adds no exports to the view, so it adds no topics either.
+            // Otherwise, a new topic would look complete and empty.
+            let (slots, partial) = match doubt {
+                Some(_) => (view.slots.clone(), view.partial),
+                None => (slots, partial),
+            };
             let same = (&view.slots, view.partial) == (&slots, partial)
                 && (doubt.is_some() || (&view.hosts, &view.digest) == (&hosts, &digest));
             if !has_changed && !first && same && view.state == state && view.doubt == doubt {

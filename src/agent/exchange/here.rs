@@ -181,6 +181,11 @@ impl Exchange {
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
     }
 
+    /// Whether the agent ignores the store, because the store was replaced or restored.
+    pub(in crate::agent) fn distrusts_store(&self) -> bool {
+        self.tasks.exports.borrow().doubt.is_some()
+    }
+
     /// Whether all topics that the rules need have been read, and each host's exports are complete.
     pub(in crate::agent) fn hears_all(&self) -> bool {
         self.hears(&self.tasks.exports.borrow())
