@@ -170,7 +170,7 @@ impl SiteRequests {
 
     async fn decommission(&self, host: &str, undo: bool) -> Result<Answer, Refusal> {
         let host = name(host)?;
-        if !undo && !self.is_known(&host).await? {
+        if !undo && !self.is_listed(&host).await? {
             let why = format!("unknown host {host}; list all hosts with `quorate host list`");
             return Err(Refusal::Refused(why));
         }
@@ -207,7 +207,7 @@ impl SiteRequests {
         };
         let name = name(host)?;
         let members = cluster.hosts().await.map_err(Refusal::Refused)?;
-        if !members.contains(host) && !self.is_known(&name).await? {
+        if !members.contains(host) && !self.is_listed(&name).await? {
             let why = format!("unknown host {host}; list all hosts with `quorate host list`");
             return Err(Refusal::Refused(why));
         }
@@ -236,10 +236,17 @@ impl SiteRequests {
         }
     }
 
-    /// Whether the store contains data about this host.
+    /// Whether the store contains any data about this host, even if it is only a label.
+    async fn is_listed(&self, host: &HostName) -> Result<bool, Refusal> {
+        let key = host_key(host);
+        Ok(exact(self.store.range(&key).await?, &key).is_some() || self.is_known(host).await?)
+    }
+
+    /// Whether the store contains data from an agent with this host name.
     async fn is_known(&self, host: &HostName) -> Result<bool, Refusal> {
         let segment = encode_segment(host.as_str());
-        for of in [keys::presence(host), keys::publisher(host), format!("{PREFIX}host/{segment}")] {
+        let claim = format!("{PREFIX}host/{segment}");
+        for of in [keys::presence(host), keys::publisher(host), keys::convergence(host), claim] {
             let found = self.store.range(&of).await?;
             if found.entries.iter().any(|entry| entry.key == of) {
                 return Ok(true);
@@ -617,6 +624,21 @@ mod tests {
         );
         let gone = Request::Decommission { host: "web9".into(), undo: false };
         assert!(said(&requests, gone).await.starts_with("refused: unknown host web9"));
+    }
+
+    #[tokio::test]
+    async fn departed_host_without_exports_can_be_decommissioned() {
+        let requests = requests();
+        // web1 has left only its labels in the store, and web2 only its deploy status.
+        said(&requests, label("web1", &[("role", "web")], &[])).await;
+        let key = keys::convergence(&HostName::parse("web2").unwrap());
+        let then = vec![Op::Put { key, value: b"{}".to_vec(), lease: None }];
+        requests.store.txn(Txn { when: Vec::new(), then }).await.unwrap();
+        for host in ["web1", "web2"] {
+            let request = Request::Decommission { host: host.into(), undo: false };
+            let answer = said(&requests, request).await;
+            assert!(answer.starts_with(&format!("{host} is decommissioned")), "{answer}");
+        }
     }
 
     /// Publishes exports for a host that is offline.
