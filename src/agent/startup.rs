@@ -154,11 +154,12 @@ impl Membership {
         }
     }
 
-    /// Returns this agent's claim to its host name. A standalone agent never has one.
-    fn name_claim(&self) -> watch::Receiver<Option<NameClaim>> {
+    /// Returns the name claim with which this agent may replace an earlier agent's exports. A trial
+    /// run with `--tmp-prefix` gets none, because the host's real agent may only be restarting.
+    fn name_claim(&self, settings: &Settings) -> watch::Receiver<Option<NameClaim>> {
         match self {
-            Membership::Cluster(handle) => handle.name_claim.clone(),
-            Membership::Alone { .. } => watch::channel(None).1,
+            Membership::Cluster(handle) if !settings.tmp_prefix => handle.name_claim.clone(),
+            _ => watch::channel(None).1,
         }
     }
 
@@ -225,7 +226,7 @@ impl RunningAgent {
             state_dir.clone(),
             noop,
             granted.clone(),
-            membership.name_claim(),
+            membership.name_claim(&settings),
         );
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();

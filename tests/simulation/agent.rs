@@ -220,7 +220,8 @@ impl Agent {
         );
         let fresh = format!("{} {}", self.host, self.me.run);
         match standing(&self.me, self.roster.present(&self.host), &own, self.written) {
-            PresenceState::Taken { .. } => None,
+            // Simulated agents have no name claim, so they never inherit a record.
+            PresenceState::Taken { .. } | PresenceState::Inherited { .. } => None,
             PresenceState::Ours { lease, session, revision } => {
                 self.lease = Some(lease);
                 self.session = Some(session.clone());

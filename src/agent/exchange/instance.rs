@@ -20,8 +20,8 @@ struct Instance {
 
 /// Reads the ID, or creates one if it is missing or damaged.
 ///
-/// An ID that cannot be saved lasts only until the agent exits. After a restart, the agent must
-/// then wait until its old presence record expires.
+/// An ID that cannot be saved lasts only until the agent exits. After a restart, the agent then
+/// counts as a reinstalled host.
 pub(super) async fn instance(state_dir: &Path) -> String {
     let path = state_dir.join(FILE);
     match tokio::fs::read(&path).await {

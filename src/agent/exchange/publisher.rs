@@ -232,7 +232,10 @@ impl Publisher {
         }
         match standing(&self.me, own.present.as_ref(), &own.own, state.exports_written) {
             PresenceState::Taken { by } => {
+                // The other agent now owns all records and leases of this host. Forget them, so
+                // that this agent does not remove them when it stops.
                 (state.lease, state.refresh) = (None, None);
+                (state.last_convergence, state.lifetimes) = (None, Leases::default());
                 self.report((0, 0), vec![name_in_use(&self.host, &by)]);
                 Ok(None)
             }
@@ -257,8 +260,36 @@ impl Publisher {
                 };
                 Ok(state.refresh.into_iter().chain(again).chain(lives).chain(shown).min())
             }
+            PresenceState::Inherited { session, revision } if wanted.is_some() && !self.noop => {
+                self.inherit(state, &session, revision).await
+            }
+            PresenceState::Inherited { revision, .. } => {
+                self.claim(state, own, wanted, Some(revision)).await
+            }
             PresenceState::Free { replaces } => self.claim(state, own, wanted, replaces).await,
         }
+    }
+
+    /// Takes over the presence record of another agent. That agent can no longer write afterwards,
+    /// so the next step can replace its exports, as after a restart.
+    async fn inherit(
+        &self,
+        state: &mut PublisherState,
+        session: &str,
+        revision: i64,
+    ) -> Result<NextLook, StoreError> {
+        let (key, lease) = (keys::presence(&self.host), Some(self.lease(state).await?));
+        let value = Presence::new(&self.me.instance, session).encode();
+        let txn = Txn {
+            when: vec![Compare::Revision(key.clone(), revision)],
+            then: vec![Op::Put { key, value, lease }],
+        };
+        let committed = with_timeout(self.store.txn(txn)).await?;
+        if committed.applied {
+            (state.presence_written, state.exports_written) = (committed.revision, 0);
+            (state.bodies, state.clean) = (None, false);
+        }
+        Ok(state.refresh)
     }
 
     /// Writes the wanted exports. This agent must already own the host's presence record.

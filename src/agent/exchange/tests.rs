@@ -13,6 +13,7 @@ use super::*;
 use crate::exchange::convergence::DeployStatus;
 use crate::exchange::publish::plan::Sealing;
 use crate::exchange::records::keys;
+use crate::exchange::records::record::Life;
 use crate::exchange::{Address, Content, Export, ExportTopic};
 use crate::matching::ThisHost;
 use crate::spec::{CollectRule, Fields, HostSelector, Value};
@@ -167,10 +168,26 @@ impl Site {
     }
 
     fn start_in(&self, folder: &str, name: &str, noop: bool) -> ExchangeTasks {
+        self.start_with(folder, name, noop, None)
+    }
+
+    /// Starts an agent for which the cluster has just reserved the host name.
+    async fn start_named(&self, folder: &str, name: &str) -> ExchangeTasks {
+        let claim = NameClaim { lease: LeaseId(0), revision: self.revision().await + 1 };
+        self.start_with(folder, name, false, Some(claim))
+    }
+
+    fn start_with(
+        &self,
+        folder: &str,
+        name: &str,
+        noop: bool,
+        claim: Option<NameClaim>,
+    ) -> ExchangeTasks {
         let folder = self.folder.path().join(folder);
         let store: Arc<dyn Store> = self.store.clone();
         let granted = super::site::start(&store, None, &folder);
-        let exchange = start(store, host(name), folder, noop, granted, watch::channel(None).1);
+        let exchange = start(store, host(name), folder, noop, granted, watch::channel(claim).1);
         exchange.follower.interest.send_replace(Some(interest(name, &["file"])));
         exchange
     }
@@ -342,6 +359,44 @@ async fn duplicate_host_name_does_not_replace_exports() {
     first.stop(false).await;
     shows(&second, &["h1 a second"]).await;
     assert_eq!(second.published.borrow().messages, [""; 0]);
+}
+
+/// The new agent has more exports than one transaction can write.
+#[tokio::test(start_paused = true)]
+async fn agent_with_the_newer_name_claim_takes_over() {
+    let site = Site::new();
+    let old = site.start_named("old", "h1").await;
+    old.publish.send_replace(Some(vec![published("a", "old")]));
+    shows(&old, &["h1 a old"]).await;
+    let (new, began) = (site.start_named("new", "h1").await, Instant::now());
+    new.publish.send_replace(Some((0..300).map(|n| published(&format!("n{n}"), "x")).collect()));
+    shows_count(&new, 300).await;
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    says(&old, "XE05 host name h1 is already used by instance ").await;
+    let revision = site.revision().await;
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(site.revision().await, revision);
+}
+
+#[tokio::test(start_paused = true)]
+async fn displaced_agent_leaves_its_successor_alone() {
+    let site = Site::new();
+    let run = |exchange: &ExchangeTasks, content| {
+        let export = WantedExport { life: Life::For(600), ..published("a", content) };
+        exchange.publish.send_replace(Some(vec![export]));
+        exchange.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", true)));
+    };
+    let old = site.start_named("old", "h1").await;
+    run(&old, "old");
+    site.wait_for_records(|records| records.len() == 1).await;
+    let new = site.start_named("new", "h1").await;
+    run(&new, "new");
+    shows(&new, &["h1 a new"]).await;
+    says(&old, "XE05").await;
+    sleep(Duration::from_secs(5)).await;
+    let revision = site.revision().await;
+    old.stop(true).await;
+    assert_eq!(site.revision().await, revision);
 }
 
 #[tokio::test(start_paused = true)]

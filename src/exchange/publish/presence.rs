@@ -1,5 +1,6 @@
-//! Decides whether this agent may publish under the name of its host. An agent never replaces
-//! another live agent: two agents with one name would overwrite each other's exports forever.
+//! Decides whether this agent may publish under the name of its host. An agent replaces another
+//! agent only if the cluster has given it the host name. Otherwise, two agents with one name would
+//! overwrite each other's exports forever.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
@@ -53,7 +54,15 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// The record is missing or outdated, so this agent may write it.
+    /// The record belongs to an agent that has lost the host name to this agent. This happens when
+    /// a host is reinstalled, or when a snapshot is restored on a new machine.
+    Inherited {
+        /// The session to continue. The old exports stay live until this agent replaces them.
+        session: String,
+        /// The revision of the presence record.
+        revision: i64,
+    },
+    /// The record is missing or has no lease, so this agent may write it.
     Free {
         /// The revision of the key that has to be replaced, if there is one.
         replaces: Option<i64>,
@@ -82,11 +91,10 @@ pub fn standing(
     match &present.presence {
         None => PresenceState::Taken { by: Rival::Unknown },
         Some(other) if other.instance != me.instance => match me.named_at {
-            // The other agent wrote the record, and then lost the host name to this agent. This
-            // happens when a host is reinstalled, or when a snapshot is restored on a new machine.
-            Some(at) if present.revision < at => {
-                PresenceState::Free { replaces: Some(present.revision) }
-            }
+            Some(at) if present.revision < at => PresenceState::Inherited {
+                session: other.session.clone(),
+                revision: present.revision,
+            },
             _ => PresenceState::Taken { by: Rival::Instance(other.instance.clone()) },
         },
         Some(_) if is_copied(me, own, written) => PresenceState::Taken { by: Rival::Copy },
@@ -143,7 +151,7 @@ mod tests {
             let me = AgentInstance { named_at: Some(at), ..me() };
             standing(&me, Some(&present), &StoredExports::default(), 0)
         };
-        assert_eq!(found(8), PresenceState::Free { replaces: Some(7) });
+        assert_eq!(found(8), PresenceState::Inherited { session: "s".to_owned(), revision: 7 });
         assert_eq!(found(6), PresenceState::Taken { by: Rival::Instance("other".to_owned()) });
     }
 
