@@ -40,9 +40,9 @@ Examples:
   quorate host list --json
 
 STATE is `present` if the host's agent is connected to the store, `gone` if it is not, or \
-`decommissioned`. A host that is gone stays in the list only if it has labels or exports, or is \
-decommissioned. In JSON, each host has the keys host, present, decommissioned, sealable, \
-labels and exports.";
+`decommissioned`. After an agent has stopped, its host stays `present` for up to a minute. A \
+host that is gone stays in the list only if it has labels or exports, or is decommissioned. In \
+JSON, each host has the keys host, present, decommissioned, sealable, labels and exports.";
 
 #[derive(Subcommand)]
 enum Verb {
