@@ -1,5 +1,5 @@
-//! `cargo bench`: the cost of reading a file, compiling and comparing graphs, and the engine's
-//! steps, at growing sizes. `cargo xtask bench engine` measures whole programs.
+//! `cargo bench` measures these operations at growing sizes: reading a file, compiling and
+//! comparing graphs, and stepping the engine. `cargo xtask bench engine` measures whole programs.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;

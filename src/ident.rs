@@ -133,7 +133,7 @@ pub fn decode_segment(segment: &str) -> Option<String> {
     (encode_segment(&text) == segment).then_some(text)
 }
 
-/// The maximum number of characters that a message quotes from another host's text.
+/// A message quotes at most this many characters of another host's text.
 const MAX_SHOWN: usize = 80;
 
 /// Prepares text from another host for a message: one line, limited length, no control characters.

@@ -25,8 +25,8 @@
 //! );
 //! ```
 //!
-//! The modules that this page does not list are public only for the project's own programs and
-//! tests, and can change at any time. `ARCHITECTURE.md` describes all modules.
+//! Some public modules are not listed on this page. They are meant only for the project's own
+//! programs and tests, and can change at any time. `ARCHITECTURE.md` describes all modules.
 
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]

@@ -83,8 +83,8 @@ pub(crate) struct Planner {
     misnamed: Option<String>,
     /// The resources of other hosts that this host applies.
     collected: Vec<Collected>,
-    /// The resources that were removed since the last step. `accepted` lists the rules whose
-    /// current exports an operator has accepted since then.
+    /// The resources that were removed since the last step. The next field, `accepted`, lists
+    /// rules: an operator has accepted their current exports since the last step.
     removed: Vec<ResourceId>,
     accepted: Vec<Arc<str>>,
     /// This field and the three below describe the last step, even if that step returned no graph.
@@ -124,8 +124,8 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner. `pending_removals` lists resources of earlier agent runs, which the
-    /// planner removes once no host exports them.
+    /// Creates a planner. `pending_removals` lists resources from earlier runs of the agent. The
+    /// planner removes such a resource once no host exports it.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -210,8 +210,8 @@ impl Planner {
     }
 
     /// Updates these local resources in the current graph. Returns `None` if the edit may affect
-    /// other resources; the caller must then use [`Planner::step`]. The graph file must have no
-    /// collect rules, because their results depend on the local resources.
+    /// other resources; the caller must then use [`Planner::step`]. Call this only if the graph
+    /// file has no collect rules, because the results of such rules depend on the local resources.
     pub(crate) fn amend(
         &mut self,
         resources: &[ResourceSpec],
@@ -251,8 +251,8 @@ impl Planner {
         }
     }
 
-    /// Makes the next step apply the current exports of a rule, although more exports have
-    /// disappeared than its `max_drop` allows. Returns false if `max_drop` is not currently
+    /// Overrides the `max_drop` limit of a rule. The next step applies the rule's current exports,
+    /// even though too many exports have disappeared. Returns false if `max_drop` is not currently
     /// blocking the rule's changes.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
@@ -271,12 +271,12 @@ impl Planner {
         self.next_look
     }
 
-    /// Whether the agent has not yet read all exports that its rules select from.
+    /// Whether the agent still has to read some of the exports that its rules select from.
     pub(crate) fn is_unread(&self) -> bool {
         self.is_unread
     }
 
-    /// Whether a rule with `wait` is delaying changes in case more changes follow.
+    /// Whether a rule with `wait` is holding back changes because more may follow.
     pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting
     }

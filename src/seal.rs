@@ -3,8 +3,9 @@
 //! The data is encrypted once with its own content key (ChaCha20-Poly1305). This key is encrypted
 //! for each host with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). All random values
 //! are derived from the sender's private key, the data and the recipients. Sealing the same data
-//! again therefore gives the same bytes. This reveals to an observer only that the data is
-//! unchanged. Because sealing uses no random number generator, a bad generator cannot weaken it.
+//! again therefore gives the same bytes. From the identical bytes, an observer learns only that the
+//! data is unchanged. Because sealing uses no random number generator, a bad generator cannot
+//! weaken it.
 
 use std::collections::BTreeMap;
 use std::fmt;

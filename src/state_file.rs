@@ -22,7 +22,8 @@ pub(crate) enum Survives {
 pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     let draft = draft(path);
-    // Remove any temporary file that a killed agent has left, since it may have other permissions.
+    // A killed agent may have left a temporary file. Remove that file, since it may have the wrong
+    // permissions.
     match std::fs::remove_file(&draft) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

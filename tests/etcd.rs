@@ -123,7 +123,7 @@ async fn spare_waits_at_desired_size_and_replaces_leaving_voter() {
     until(&spare, "voter", |s| s.role == Role::Voter).await;
     healthy(&[&spare, &second, &third], 3).await;
     assert_eq!(get(&spare.store, "/quorate/1/kv/a").await.as_deref(), Some("1"));
-    // The host that left returns with its old command, as a spare of the same cluster.
+    // Restart the departed host with its old command. It returns as a spare of the same cluster.
     let first = begin(&sites[0], &[]).await;
     until(&first, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     healthy(&[&first], 3).await;
@@ -235,8 +235,8 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     stop_all([handle]).await;
 }
 
-/// This function runs in two processes. The test starts it again in a child process, where it acts
-/// as the agent that gets killed.
+/// This function runs in two processes. The test calls it again in a child process. That child acts
+/// as the agent and gets killed.
 #[test]
 fn killed_agent_leaves_no_etcd_and_rejoins() {
     const NAME: &str = "killed_agent_leaves_no_etcd_and_rejoins";
@@ -342,7 +342,7 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let before = names().await;
     assert_eq!(before.len(), 3);
 
-    // The status of every host reports a nearly full store.
+    // Every host reports in its status that the store is nearly full.
     let large = "x".repeat(100_000);
     for n in 0..34 {
         assert!(put(&store, &format!("/quorate/1/kv/large{n}"), &large).await, "{n}");
@@ -368,7 +368,7 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let took = full.elapsed();
     println!("full after {puts} writes, writable again after {took:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Wait long enough for the lease on a host name to expire if nothing refreshes it.
+    // Wait so long that an unrefreshed lease on a host name would expire.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));

@@ -1,5 +1,5 @@
-//! Hostile graph files. `check`, `run` and a running agent reject each with a message, in limited
-//! time and memory.
+//! Hostile graph files. Each file must be rejected with a message by `check`, by `run` and by a
+//! running agent. The time and memory for this are limited.
 
 mod support;
 
@@ -15,8 +15,8 @@ use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
 /// The most memory that a process may have used, in KiB. An agent that manages one file needs a
-/// tenth of this limit. The rest is for a few copies of the largest graph file, made while it is
-/// read.
+/// tenth of this limit. The rest leaves room for the few copies that are made when the largest
+/// graph file is read.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// The longest time for an answer on a busy machine, in seconds.

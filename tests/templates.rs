@@ -1,4 +1,4 @@
-//! Checks that no evaluation of an expression or template exceeds its limits, for any source text
+//! Checks that evaluating an expression or template stays within the limits, for any source text
 //! and any exports. The limits are 64 MiB of memory and, in a release build, 50 ms of CPU time.
 //!
 //! `QUORATE_CASES=N` tries N random templates. A failure prints the template.

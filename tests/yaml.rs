@@ -1,4 +1,4 @@
-//! Tests the output of `check` for graph files, and the graphs that valid files compile to.
+//! Tests the output of `check` for graph files. For valid files, also tests the compiled graph.
 //!
 //! `tests/yaml/NAME.expected` is the expected output for `tests/yaml/NAME.yaml`. `QUORATE_BLESS=1`
 //! writes the expected files instead: read their diff before you commit it.

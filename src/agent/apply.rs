@@ -1,5 +1,5 @@
-//! Updates the running graph when one of its inputs changes: the graph file, the exports of any
-//! host, or the labels and policy that an operator sets.
+//! Updates the running graph when an input changes. The inputs are the graph file, the exports of
+//! all hosts, and the labels and policy that an operator sets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // The program that just compiled is the previous one. The newest version of the graph
-            // file is still rejected, so keep its error.
+            // This compilation used the previous version of the graph file. The newest version is
+            // still rejected, so keep its error.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -113,8 +113,8 @@ impl Agent {
         // The engine must not converge while it expects further changes of the graph.
         self.report_completeness().await;
         if !is_amended {
-            // Drop the old graph's exports that still wait for their resource to run. They could
-            // reveal fields that the new graph seals.
+            // Some exports of the old graph may still be waiting for their resource to run. Drop
+            // these exports, because they could reveal fields that the new graph seals.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -203,8 +203,8 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // Process the exports again. Exports that arrived while the new file was compiled are
-        // missing from the previous graph.
+        // Process the exports again. The previous graph lacks any exports that arrived during the
+        // compilation of the new file.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);
@@ -212,7 +212,7 @@ impl Agent {
             self.desired.planner = remembered;
             if was_planned {
                 // `revert` may have parsed the old text into a new `Program` value. Tell the
-                // planner that this value equals the program that it already knows.
+                // planner that this value equals the planner's current program.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -347,8 +347,8 @@ impl Agent {
     }
 
     /// Records whether the graph includes all exports that the collect rules select. Resources with
-    /// `purge` wait until the graph is complete in this sense. Returns true if it has just become
-    /// complete.
+    /// `purge` wait until the graph is complete in this sense. Returns true if the graph has just
+    /// become complete.
     fn completes(&mut self, view: &ExportsView, withheld: bool) -> bool {
         let program = self.graph_file.program();
         let completeness = &mut self.desired.completeness;

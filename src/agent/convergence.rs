@@ -64,8 +64,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Tells the task that follows deploys whether all resources have run. That task then makes its
-    /// final check that this host still reaches the store after the new deploy.
+    /// Tells the task that follows deploys whether all resources have run. Once they have run, that
+    /// task checks one last time that the new deploy has not cut this host off from the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
@@ -148,8 +148,9 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // The store may still have this host's convergence record from before the restart. Keep it
-        // until the host knows which deploy to run, or has to report a rejected deploy.
+        // The store may still have this host's convergence record from before the restart. Keep
+        // that record until the host either knows which deploy to run or has to report a rejected
+        // deploy.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;

@@ -25,8 +25,8 @@ use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
 use crate::store::Store;
 
-/// How many events the loop handles before it yields. The loop must yield because the thread that
-/// polls it may also have resources to run.
+/// How many events the loop handles before it yields. The loop must yield because its thread may
+/// also have to run resources.
 const ROUNDS: u32 = 64;
 /// How long a starting agent waits for this host's labels if the graph has templates. The wait is
 /// usually short, because the labels are cached in the state directory.

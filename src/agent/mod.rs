@@ -35,8 +35,8 @@ pub const RUN_TARGET: &str = "quorate::run";
 pub const EXIT_DONE: u8 = 0;
 /// The graph was rejected, or something failed while the agent ran.
 pub const EXIT_FAILED: u8 = 1;
-/// The agent did not start. Either its state directory, host name or a port is in use, or its state
-/// is damaged or belongs to another cluster.
+/// The agent did not start. Its state directory, its host name or a port may be in use. Or its
+/// state may be damaged or belong to another cluster.
 pub const EXIT_REFUSED: u8 = 3;
 /// `--max-runtime` expired before the agent was done.
 pub const EXIT_TIME: u8 = 4;
@@ -44,7 +44,7 @@ pub const EXIT_TIME: u8 = 4;
 pub const EXIT_PARTIAL: u8 = 5;
 
 /// How long an idle thread of Tokio's blocking pool lives. The process wakes up when such a thread
-/// exits. This time is short, so that no wake-up occurs long after the agent has converged.
+/// exits. The lifetime is short, so that these wake-ups end soon after the agent has converged.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart waits for blocked tasks.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);

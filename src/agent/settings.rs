@@ -61,7 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// Replaces a flag at the start of an error message by the environment variable that set it.
+/// If an error message starts with a flag that was set through an environment variable, replaces
+/// the flag with the variable's name.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;
@@ -144,9 +145,9 @@ impl Surroundings {
     }
 
     /// The default state directory of `host`. Its path contains the host name, so that several
-    /// agents on one machine need no flags. A systemd service uses `$STATE_DIRECTORY` instead. A
-    /// manually started agent may have left its state in `$STATE_DIRECTORY/HOST`. The service uses
-    /// that subdirectory if `$STATE_DIRECTORY` itself has no state yet.
+    /// agents can share a machine without any flags. A systemd service uses `$STATE_DIRECTORY`
+    /// instead. A manually started agent may have left its state in `$STATE_DIRECTORY/HOST`. The
+    /// service uses that subdirectory if `$STATE_DIRECTORY` itself has no state yet.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

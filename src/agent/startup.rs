@@ -92,9 +92,8 @@ pub(super) async fn run(settings: Settings) -> End {
 
 /// Reads the first graph. The error lists all mistakes in it.
 ///
-/// Call this on the thread that starts the agent, so that the agent reuses the memory that the
-/// parser frees. If another thread parsed a graph of ten thousand files, the agent would need 34
-/// MiB more.
+/// Call this on the thread that starts the agent. The agent can then reuse the memory freed by the
+/// parser. For a graph of ten thousand files, parsing on another thread would cost 34 MiB more.
 fn first_source(settings: &Settings) -> Result<ParsedFile, String> {
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
@@ -154,8 +153,9 @@ impl Membership {
         }
     }
 
-    /// Returns the name claim with which this agent may replace an earlier agent's exports. A trial
-    /// run with `--tmp-prefix` gets none, because the host's real agent may only be restarting.
+    /// Returns the name claim with which this agent may replace an earlier agent's exports. A
+    /// temporary agent (`--tmp-prefix`) gets no claim, because the host's real agent might just be
+    /// restarting.
     fn name_claim(&self, settings: &Settings) -> watch::Receiver<Option<NameClaim>> {
         match self {
             Membership::Cluster(handle) if !settings.tmp_prefix => handle.name_claim.clone(),

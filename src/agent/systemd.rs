@@ -1,5 +1,5 @@
-//! Reports the agent's start and stop to systemd, if the agent runs as a service with
-//! `Type=notify`. Otherwise, the reports have no effect.
+//! Notifies systemd when the agent starts and stops. The notifications have an effect only if the
+//! agent runs as a service with `Type=notify`.
 
 use std::future::Future;
 use std::time::Duration;

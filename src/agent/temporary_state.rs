@@ -19,8 +19,8 @@ const PREFIX: &str = "quorate-";
 /// Marker file. A marked directory whose lock is free can be removed.
 const MARK: &str = "temporary";
 
-/// The environment variable that passes the temporary directory to the new agent when the agent
-/// restarts through exec.
+/// During a restart through exec, this environment variable passes the temporary directory to the
+/// new agent.
 pub(super) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
 
 /// How many times to try removing a directory. A task that is still ending can add a file to it.

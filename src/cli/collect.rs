@@ -68,8 +68,8 @@ enum Verb {
          no agent answers; 2 invalid command line."
 )]
 struct AcceptArgs {
-    /// Let this collect rule drop the exports that have disappeared, even if their number exceeds
-    /// the rule's `max_drop`
+    /// Let this collect rule drop the exports that have disappeared, even if there are more of them
+    /// than its `max_drop` allows
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the store's current exports, even if the store was replaced or restored to an older
@@ -253,7 +253,8 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
 }
 
 /// Applies the rules of a file to these exports. `proved` is the store revision at which etcd
-/// authentication was enabled. etcd has verified the writer of each later export.
+/// authentication was enabled. For each export written after that revision, etcd has verified the
+/// writer.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

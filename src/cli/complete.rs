@@ -1,8 +1,8 @@
 //! Shell completion: generates the scripts, and supplies them with host and export names from the
 //! agent.
 //!
-//! Names with special shell characters are left out, because export names come from other hosts and
-//! cannot be trusted.
+//! A name is left out if it contains special shell characters, because the names of exports come
+//! from other hosts and cannot be trusted.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;

@@ -8,7 +8,8 @@ const PORT: u16 = 9233;
 
 /// The names of the option.
 const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
-/// The subcommands of `run`. If one of them follows the option, it is not the option's value.
+/// The subcommands of `run`. A subcommand directly after the option does not count as the option's
+/// value.
 const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
 
 /// The address that is used if the option has no value.
@@ -16,7 +17,7 @@ pub(super) const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT);
 
 /// Adds the default address if the option has no value. Otherwise, `run --metrics yaml FILE` would
-/// use `yaml` as an address. Also replaces mgmt's `-gf` with the full name of the option.
+/// use `yaml` as an address. Also replaces mgmt's `-gf` with its full name, `--graphviz-filter`.
 pub(super) fn insert_default_address(args: Vec<OsString>) -> Vec<OsString> {
     let ends = |next: Option<&OsString>| {
         next.and_then(|word| word.to_str()).is_none_or(|word| {

@@ -32,7 +32,7 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// Whether `--prometheus` was given, which serves metrics at the default address.
+    /// Whether `--prometheus` was given. This flag serves metrics at the default address.
     pub(super) fn metrics(&self) -> bool {
         self.prometheus
     }

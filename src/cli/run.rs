@@ -12,8 +12,8 @@ use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Set
 use crate::cluster::records::timers::Timers;
 use crate::ident::HostName;
 
-/// Arguments of `run`. List flags may be repeated, or hold several values split by comma or
-/// semicolon.
+/// Arguments of `run`. A flag that takes a list may be repeated. It may also hold several values,
+/// separated by commas or semicolons.
 #[derive(clap::Args)]
 #[command(
     after_help = "The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, \
@@ -250,7 +250,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout_no_exit: bool,
-    /// Log that the host has converged after this many seconds without changes; add
+    /// After this many seconds without changes, log that the host has converged; add
     /// --converged-exit to also exit
     #[arg(
         long,
@@ -283,7 +283,7 @@ pub(super) struct Args {
     /// them.
     #[arg(long, global = true, env = "QUORATE_WITHDRAW", help_heading = "Behaviour")]
     withdraw: bool,
-    /// Count the host as converged only once its changes are on disk and would survive a power
+    /// Do not count the host as converged until its changes are on disk and would survive a power
     /// failure
     #[arg(long, global = true, env = "QUORATE_DURABLE", help_heading = "Behaviour")]
     durable: bool,
@@ -445,7 +445,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
     let metrics = args.prometheus_listen.or(usual);
     let metrics = metrics.map(|address| MetricsSettings { address, insecure_network });
     let timers = Timers::new(args.etcd_heartbeat, args.etcd_election).map_err(|e| e.to_string())?;
-    // Do not reload standard input or a pipe, because it can be read only once.
+    // Standard input and pipes can be read only once, so do not reload them.
     let follow = !args.no_watch
         && !args.file().is_some_and(|file| agent::graph_file::read::is_stream(&file));
     let clustered = !args.seeds.is_empty()

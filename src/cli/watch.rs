@@ -40,7 +40,7 @@ pub(super) fn run(folder: &Path, view: &View) -> ExitCode {
             super::print_error(why);
             ExitCode::from(super::EXIT_FAILED)
         }
-        // If the reader closes the pipe, end as after ctrl-c.
+        // If the reader closes the pipe, exit with the same code as for ctrl-c.
         Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(why) => {
             super::print_error(format!("cannot watch the agent in {}: {why}", folder.display()));
@@ -154,8 +154,8 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the lines of `text` that the previous status did not have. The function compares the
-/// lines of `keys`, which is the same text without elapsed times.
+/// Returns the lines of `text` that the previous status did not have. The comparison uses `keys`, a
+/// copy of `text` without the elapsed times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

@@ -211,8 +211,8 @@ pub enum StartError {
         /// The URL to use instead.
         client: String,
     },
-    /// A seed names another host but resolves to this host, and there is no other seed to join
-    /// through.
+    /// A seed URL contains the name of another host, but the name resolves to this host. No other
+    /// seed is available.
     #[error(
         "seed {seed} points to this host, {host}, because /etc/hosts maps {name} to 127.0.1.1; \
          this often happens on a cloned machine; correct /etc/hosts, or use the seed's IP address"

@@ -1,9 +1,9 @@
 //! A state machine that stops the agent's etcd and, on request, leaves the cluster. Each step has a
 //! time limit. If the agent receives a second or third stop signal, it skips steps.
 //!
-//! The I/O layer (`shell`) carries out one command at a time. It reports the result of a command as
-//! [`Event::Done`] or [`Event::Failed`], if the command has a result. It reports [`Event::Time`]
-//! when the time from [`Leave::until`] is reached.
+//! The I/O layer (`shell`) carries out one command at a time. If a command has a result, the layer
+//! reports it as [`Event::Done`] or [`Event::Failed`]. At the deadline that [`Leave::until`]
+//! returns, the layer reports [`Event::Time`].
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ const NOTE: Duration = Duration::from_secs(1);
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// The time limit for writing the request to leave, and for the removal by the controller.
 const REMOVAL: Duration = Duration::from_secs(10);
-/// How long the last voter waits until another host has taken its place. That host may have to copy
-/// the data first.
+/// How long the last voter waits for another host to take its place. That host may have to copy the
+/// data first.
 const SUCCESSION: Duration = Duration::from_secs(45);
 /// The time limit for removing this member through another voter; etcd gives up after 7 s.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
@@ -63,13 +63,13 @@ pub enum Command {
     Note,
     /// Move the leadership to another voter that answers, if this member leads.
     HandOver,
-    /// Ask another member to remove this host's member, if the remaining voters have a quorum
-    /// without it.
+    /// If the other voters have a quorum on their own, ask another member to remove this host's
+    /// member.
     RemoveSelf,
     /// Archive the data and forget the membership.
     Archive,
-    /// Stop the controller task and the task that maintains this host's name claim. The second task
-    /// would otherwise claim the name again after its release.
+    /// Stop the controller task and the task that maintains this host's name claim. Otherwise the
+    /// second task would claim the name again after the agent has released it.
     Cease,
     /// Release the name claim.
     Revoke,
@@ -174,7 +174,8 @@ impl Leave {
         (ladder, commands)
     }
 
-    /// When the shell has to report [`Event::Time`], unless another event comes first.
+    /// The time at which the I/O layer (`shell`) must report [`Event::Time`], unless another event
+    /// comes first.
     pub fn until(&self) -> Option<Duration> {
         (self.step != Step::Over).then_some(self.until)
     }
@@ -428,7 +429,7 @@ mod tests {
             let want = [vec![Look], before, STAYS.to_vec()].concat();
             assert_eq!(way(Mode::Leave, VOTER, &events).0, want, "{what}");
         }
-        // If etcd exits without having been removed, no later step waits for it to exit.
+        // If etcd exits before its member is removed, the later steps do not wait for the exit.
         let killed = [SEEN, Done, Done, ENDED, Failed, Done, Done, Done, Done];
         let said = way(Mode::Leave, VOTER, &killed).0;
         assert!(!said.contains(&Command::Archive) && !said.contains(&Command::Term), "{said:?}");

@@ -1,6 +1,6 @@
 //! Decides whether a recovery is allowed, and which host's data to use. A recovery creates the
-//! cluster again after it has lost its quorum. A recovery is rejected if enough voters for a quorum
-//! are reachable. In that case, the operator only has to start the agents on those hosts.
+//! cluster again after it has lost its quorum. A recovery is rejected if the reachable voters could
+//! form a quorum. In that case, the operator only has to start the agents of those voters.
 
 use std::path::PathBuf;
 

@@ -120,8 +120,8 @@ pub fn decide(facts: StartFacts) -> Start {
 }
 
 /// The decision table. A member with data starts its etcd even if a seed belongs to another
-/// cluster. The other members of its own cluster may still come up, and etcd rejects peers with a
-/// different cluster ID.
+/// cluster, since the other members may still come up. This is safe, because etcd rejects peers
+/// with a different cluster ID.
 fn table(facts: StartFacts) -> Start {
     use Contact::{Answers, Foreign, Silent};
     // If the data belong to another member, treat them as missing: etcd must never start with them.

@@ -82,7 +82,7 @@ pub struct StateIdentity {
 }
 
 impl StateIdentity {
-    /// Whether this host is a member, and its last peer URLs used plain HTTP.
+    /// Whether this host is a member whose last peer URLs used plain HTTP.
     pub fn is_member_without_tls(&self) -> bool {
         self.phase == Phase::Member && self.peer.iter().any(|url| url.starts_with("http://"))
     }
@@ -156,8 +156,8 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether etcd data with these member and cluster IDs belong to another state directory. Only
-    /// the IDs that this identity already has are compared.
+    /// Whether etcd data with these member and cluster IDs belong to another state directory. An ID
+    /// is compared only if this identity already stores one.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

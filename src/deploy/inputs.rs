@@ -1,17 +1,19 @@
-//! The input files of a deploy: files that its graph files refer to. On a host, the path of each
-//! input contains a hash of its content. An unchanged input keeps its path, so the resources that
-//! use it do not run again.
+//! The inputs of a deploy, which are the files that the deploy's graph files refer to. On a host,
+//! the path of each input contains a hash of its content. An unchanged input keeps its path, so the
+//! resources that use it do not run again.
 
 use super::directory::{Directory, File, digest};
 
 /// The number of hex digits in `Input::address`. The hash only has to rule out accidental
-/// collisions, because anyone who can deploy can already run commands as root on the host.
+/// collisions. Deliberate ones do not matter, because anyone who can deploy can already run
+/// commands as root on the host.
 const ADDRESS_DIGITS: usize = 32;
 
-/// A file or directory that a graph file of the deploy names.
+/// A file or directory that is named in one of the deploy's graph files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input<'a> {
-    /// A hash of the input's name and content. It names the directory that holds this input.
+    /// A hash of the input's name and content. The hash is the name of the directory that holds
+    /// this input.
     pub address: String,
     /// The name of the input inside the `address` directory.
     pub name: &'a str,

@@ -1,5 +1,5 @@
-//! Computes what a deploy changes on each host: the difference between the graph before and the
-//! graph after it.
+//! Computes what a deploy changes on each host, by comparing the host's graphs before and after the
+//! deploy.
 //!
 //! The preview first computes the exports of all hosts, and then the resources that each host
 //! collects. One pass is enough, because collected resources are never exported again. The preview
@@ -109,8 +109,8 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Use the highest store revision, so that the export counts as written after etcd
-            // authentication was enabled.
+            // Use the highest store revision. The export then counts as newer than the revision at
+            // which etcd authentication was enabled.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

@@ -212,7 +212,7 @@ pub fn states_since(
     states
 }
 
-/// Merges rows of (host, text) that have the same text into one row that lists all their hosts. The
+/// Groups (host, text) rows by their text. Each group becomes one row that lists all its hosts. The
 /// rows keep the order in which each text first appears.
 pub fn grouped(rows: impl IntoIterator<Item = (String, String)>) -> Vec<(String, String)> {
     let mut groups: Vec<(String, String)> = Vec::new();

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::DeployRecord;
 use crate::ident::HostName;
 
-/// How many hosts run a deploy after a step.
+/// How many hosts run a deploy once a step is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// This number of hosts.
@@ -47,12 +47,12 @@ impl FromStr for Step {
     }
 }
 
-/// Returns the hosts that run the deploy after each step. `None` means all hosts. Steps that add no
-/// host are left out.
+/// Returns, for each step, the hosts that run the deploy once that step is done. `None` means all
+/// hosts. Steps that add no host are left out.
 ///
 /// If an earlier command has already deployed the same content to some hosts, `begun` is the record
-/// of that deploy. Those hosts then form the first step, so that the new deploy continues only if
-/// they are healthy.
+/// of that deploy. Those hosts form the first step. The new deploy therefore continues only if they
+/// are healthy.
 ///
 /// # Errors
 /// No host is online.

@@ -83,9 +83,9 @@ pub fn sort(diagnostics: &mut Vec<Diagnostic>) {
     diagnostics.dedup();
 }
 
-/// Returns the candidate that the user probably meant. It differs from `typed` only in case,
-/// separators or a few letters. The first of several equally good candidates wins. The search stops
-/// after a limited number of comparisons.
+/// Returns the candidate that the user probably meant. That candidate differs from `typed` only in
+/// letter case, in separators or in a few letters. The first of several equally good candidates
+/// wins. The search stops after a limited number of comparisons.
 pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let plain = normalised(typed);
     let length = plain.chars().count();

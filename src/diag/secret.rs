@@ -62,7 +62,7 @@ const HARMLESS: [&str; 53] = [
 /// holds its list of resources.
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
-/// How many bytes above a line are searched for its parent fields.
+/// How far back, in bytes, to search for the parent fields of a line.
 const ABOVE_BYTES: usize = 64 * 1024;
 
 /// Returns the offset at which a possible secret starts in the line `text[line..end]`.
@@ -138,8 +138,8 @@ impl Indent {
     }
 
     /// Returns the indentation limit: an earlier line that starts left of this column is a parent
-    /// of this line. For a list item, a parent may also start in the column of the dash, because
-    /// YAML allows the list's key there.
+    /// of this line. If this line is a list item, its parent may also start in the same column as
+    /// the dash. YAML allows the key of a list to be in that column.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

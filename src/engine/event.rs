@@ -45,9 +45,9 @@ pub struct RunId(pub u64);
 pub enum Event {
     /// Replaces the graph.
     Graph(Arc<Graph>),
-    /// Answers [`Command::Watch`]. Without an error, the watch is active and reports all later
-    /// events. The agent sends this event again when it loses the watch (with an error) or replaces
-    /// the watch (without an error).
+    /// Answers [`Command::Watch`]. If `error` is `None`, the watch is active and reports all later
+    /// events. If the agent loses the watch, it sends this event again, with an error. If it
+    /// replaces the watch, it sends the event without an error.
     Watching {
         /// The watched vertex.
         vertex: VertexId,
@@ -105,7 +105,7 @@ pub enum Command {
         /// Whether this run is a refresh. That is the case if a predecessor has sent a notification
         /// since the last successful run.
         refresh: bool,
-        /// Values from other resources that replace fields of this one.
+        /// Values that other resources have sent. They replace fields of this resource.
         received: Fields,
     },
     /// Cancel this run. The engine still expects its result.

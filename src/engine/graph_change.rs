@@ -136,8 +136,8 @@ impl Engine {
         })
     }
 
-    /// Gives every slot a higher rank than its predecessors. The compiler rejects cycles; slots on
-    /// a cycle would keep rank 0 and wait for each other forever.
+    /// Gives every slot a higher rank than its predecessors. The compiler rejects cycles. If there
+    /// were a cycle, its slots would keep rank 0 and wait for each other forever.
     fn rank(&mut self) {
         let edges = self.slots.iter().enumerate().flat_map(|(from, slot)| {
             slot.successors.iter().map(move |successor| (from, successor.to))

@@ -1,4 +1,4 @@
-//! The locks (`sema`) that runs hold, and the queues of vertices that wait for them.
+//! The locks (`sema`) held by runs, and the queues of vertices that wait for these locks.
 //!
 //! A run gets all of its locks at once or none of them. No vertex overtakes an earlier vertex that
 //! waits for the same lock. So no vertex starves: the first one in line only has to wait until the
@@ -23,7 +23,8 @@ struct Lock {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Locks {
     by_semaphore: BTreeMap<Semaphore, Lock>,
-    /// Locks whose holders or queue changed since [`Locks::candidates`] last picked them.
+    /// Locks that have changed since [`Locks::candidates`] last picked them. A lock changes when
+    /// its holders or its queue change.
     changed: BTreeSet<Semaphore>,
     last_ticket: Ticket,
 }

@@ -5,8 +5,9 @@
 //! converged. It reads no clock and does no I/O. The agent answers its commands with events. An
 //! event about something that no longer exists is ignored, so events may arrive in any order.
 //!
-//! The cost of a step depends on the size of the change. Each vertex counts its unfinished and its
-//! failed predecessors. When a vertex changes, only the counts of its successors are updated.
+//! The cost of a step depends on the size of the change. Each vertex keeps counts of its unfinished
+//! and its failed predecessors. When a vertex changes, only its successors need to update their
+//! counts.
 
 mod convergence;
 mod event;
@@ -39,7 +40,7 @@ pub use self::view::{Attempt, Blockage, Failure, State, Summary, VertexView};
 use crate::graph::{Graph, Vertex};
 use crate::ident::ResourceId;
 
-/// Whether runs may start, and the progress of a shutdown.
+/// Whether runs may start, and how far a shutdown has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// Runs start as soon as they are ready.
@@ -67,8 +68,8 @@ pub struct Engine {
     /// Slots whose state must be updated before the step ends. They are sorted by rank (topological
     /// order), so that each is updated only once per step.
     marked: BTreeSet<(usize, usize)>,
-    /// Runs of vertices that left the graph, by resource. A new vertex for the same resource waits
-    /// for the old run, so that a resource never has two runs at once.
+    /// Runs whose vertices have left the graph. The key is the resource. A new vertex for the same
+    /// resource waits for the old run, so that a resource never has two runs at once.
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
     locks: Locks,
     timers: Timers,
@@ -202,7 +203,7 @@ impl Engine {
         Some(at)
     }
 
-    /// Whether a run of this resource has started, which means that its predecessors have
+    /// Whether a run of this resource has started. If so, the resource's predecessors have
     /// succeeded.
     pub fn was_run(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].was_run())
@@ -301,8 +302,8 @@ impl Engine {
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // `take` acquires a slot's locks and removes the slot from their queues in one step, so no
-        // other slot can overtake it.
+        // In a single step, `take` acquires a slot's locks and removes the slot from the lock
+        // queues. No other slot can therefore overtake this slot.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {
@@ -329,9 +330,9 @@ impl Engine {
         self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
-    /// Whether there is no work left. No vertex may be pending or running, or be waiting for one of
-    /// a limited number of retries. Blocked vertices, unlimited retries and routine checks do not
-    /// count as work.
+    /// Whether there is no work left. A vertex counts as work if it is pending or running. It also
+    /// counts if it waits for a retry and its number of retries is limited. Blocked vertices,
+    /// unlimited retries and routine checks do not count as work.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
         busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0

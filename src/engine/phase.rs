@@ -9,8 +9,8 @@ pub(super) struct Run {
     /// The vertex's count of reasons to run (`reasons`) when this run started. A reason that
     /// arrives later needs another run.
     pub(super) covered_reasons: u64,
-    /// Whether, at the start of this run, the successors still had to be notified of an earlier
-    /// change.
+    /// Whether the successors were still owed a notification of an earlier change when this run
+    /// started.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

@@ -1,4 +1,4 @@
-//! Limits how often events trigger runs (`limit` and `burst`), with a token bucket.
+//! Uses a token bucket to limit how often events trigger runs (`limit` and `burst`).
 
 use super::Timestamp;
 use crate::spec::Limit;

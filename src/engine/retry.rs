@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::Timestamp;
 use crate::spec::{Meta, Retry};
 
-/// The shortest delay before a retry. It does not apply if `delay` is set and the number of retries
-/// is limited.
+/// The shortest delay before a retry. It applies only if `delay` is unset or the number of retries
+/// is unlimited.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 
 /// The upper limit of the exponential backoff.

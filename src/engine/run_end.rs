@@ -184,8 +184,8 @@ impl Engine {
             .collect()
     }
 
-    /// After a successful run, notifies the successors of its vertex: sends refreshes along
-    /// notifying edges, and runs failed successors again.
+    /// Notifies the successors of a vertex after a successful run. Sends refreshes along notifying
+    /// edges, and reruns the successors that have failed.
     fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
         if !changed && !recovered {
             return;

@@ -56,7 +56,7 @@ pub(super) struct VertexState {
     /// Number of reasons to run so far, such as watch events and refreshes. This is a counter,
     /// because a flag would lose a reason that arrives during a run.
     pub(super) reasons: u64,
-    /// The value of `reasons` when the last finished run started.
+    /// The value of `reasons` at the start of the last finished run.
     pub(super) covered_reasons: u64,
     /// Refreshes that no successful run has handled yet. The key is the resource that sent the
     /// refresh. The value is the count in `reasons` when the refresh arrived.
@@ -68,8 +68,8 @@ pub(super) struct VertexState {
     /// The rate limit is delaying an event. This flag is never set while the vertex has another
     /// reason to run.
     pub(super) awaits_token: bool,
-    /// The next event is probably an echo: the watch reporting the change that the last run made.
-    /// An echo takes no rate limit token.
+    /// The next event is probably an echo, that is, a watch event caused by the last run's own
+    /// change. An echo takes no rate limit token.
     pub(super) expects_echo: bool,
     /// The next run was triggered by an echo.
     pub(super) next_from_echo: bool,
@@ -105,8 +105,8 @@ pub(super) struct VertexState {
     failed_predecessors: usize,
     /// Number of unfinished predecessors that may refresh this vertex.
     unfinished_notifiers: usize,
-    /// Whether this vertex lets its successors run, makes them wait or blocks them. The successors'
-    /// counts of predecessors are based on this value.
+    /// Whether this vertex lets its successors run, makes them wait or blocks them. Each successor
+    /// uses this value when it counts its predecessors.
     pub(super) gate: SuccessorGate,
 }
 
@@ -162,7 +162,7 @@ impl VertexState {
         self.pending_change = old.has_pending_change();
     }
 
-    /// The resources that sent a refresh to this vertex after its latest run had started.
+    /// The resources that have sent a refresh to this vertex since the start of its latest run.
     pub(super) fn unhandled_refreshes(&self) -> impl Iterator<Item = &ResourceId> {
         let begun = self.reasons_at_latest_run();
         self.refreshes.iter().filter(move |(_, event)| **event > begun).map(|(from, _)| from)
@@ -189,7 +189,7 @@ impl VertexState {
         self.covered_reasons > 0 || matches!(self.phase, Phase::Running(_))
     }
 
-    /// Whether there is a reason to run that arrived after the last finished run had started.
+    /// Whether a reason to run has arrived since the start of the last finished run.
     pub(super) fn is_dirty(&self) -> bool {
         self.reasons != self.covered_reasons
     }
@@ -366,8 +366,9 @@ impl VertexState {
         }
     }
 
-    /// Computes whether the successors may run, have to wait or are blocked. They also wait while a
-    /// predecessor may still refresh this vertex. Otherwise, they could run before that refresh.
+    /// Computes whether the successors may run, have to wait or are blocked. The successors also
+    /// wait as long as a predecessor may still refresh this vertex. Without this wait, they could
+    /// run before that refresh.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
         match self.state.successor_gate() {
             SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,

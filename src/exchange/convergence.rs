@@ -37,7 +37,8 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The number of the newest deploy whose rollback the host has processed.
+    /// The number of the newest rolled-back deploy, counting only rollbacks that the host has
+    /// processed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.
@@ -114,8 +115,8 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }
 
-/// Converts the checksum over the exports of all hosts to a digest. Hosts that have received the
-/// same data get the same digest, even if they watch different kinds.
+/// Makes a digest from the checksum that covers the exports of all hosts. Hosts that have received
+/// the same data get the same digest, even if they watch different kinds.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
     // Shorten the digest, because every host writes it to the store. Half of the checksum is enough

@@ -113,7 +113,8 @@ pub struct HostInfo {
     pub labels: BTreeMap<String, String>,
     /// Whether the host has proved its identity to the store.
     pub authenticated: bool,
-    /// Whether an operator has taken the host out of service, so that its exports are ignored.
+    /// Whether an operator has taken the host out of service. If so, the host's exports are
+    /// ignored.
     pub decommissioned: bool,
 }
 

@@ -10,8 +10,8 @@ use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
 use crate::kind;
 
 /// Returns `old` with new fields for the local resources in `specs`. Returns `None` if other
-/// resources may be affected: a resource in `specs` is not in the graph, or its path or its `recv`
-/// has changed.
+/// resources may be affected. This happens if a resource in `specs` is not in the graph, or if its
+/// path or its `recv` has changed.
 pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
     replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))

@@ -1,4 +1,4 @@
-//! Automatic edges: from the nearest managed directory to each path in it.
+//! Automatic edges: each path gets an edge from the nearest managed directory that contains it.
 //!
 //! An automatic edge never replaces a declared edge, and is left out if it would create a cycle.
 
@@ -56,8 +56,8 @@ struct Managed<'a> {
 
 impl Managed<'_> {
     /// Whether an automatic edge may make `other` wait for this directory. A collected directory
-    /// delays only resources that were collected from the same host. Otherwise, a failing directory
-    /// of one host could block local resources and the exports of all other hosts.
+    /// delays only resources that were collected from the same host. Without this restriction, one
+    /// host's failing directory could block local resources and the exports of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,

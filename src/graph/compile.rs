@@ -1,5 +1,5 @@
-//! Compiles a parsed graph file (`Program`) and the resources collected from other hosts into a
-//! graph.
+//! Compiles a graph from two inputs: a parsed graph file (`Program`) and the resources collected
+//! from other hosts.
 //!
 //! A mistake in a resource from another host does not stop this host's graph. The resource is
 //! omitted and reported.
@@ -147,8 +147,8 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 }
 
 /// The declared edges whose ends are both in the graph. A resource that is not collected yet has no
-/// edges yet. Edges with the same ends are merged into one edge. The merged edge takes its name
-/// from the first edge that has one, and notifies if any of these edges does.
+/// edges yet. Edges with the same ends are merged into one edge. The merged edge takes the name of
+/// the first named edge. It notifies if any of the original edges notifies.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

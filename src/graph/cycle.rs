@@ -1,4 +1,4 @@
-//! Finds cycles among declared edges, and names all their members.
+//! Finds cycles among declared edges, and names all members of each cycle.
 //!
 //! A cycle is an error even if its edges refer to resources that do not exist.
 
@@ -73,7 +73,7 @@ fn tangle(graph: &Edges<'_>, members: &[NodeIndex]) -> Option<Diagnostic> {
     Some(found)
 }
 
-/// The maximum number of edges whose positions a cycle error shows.
+/// A cycle error shows the positions of at most this many edges.
 const SHOWN_EDGES: usize = 20;
 
 /// The members of a shortest cycle through `start`.

@@ -8,8 +8,8 @@ use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// Finds the absolute path of an input file. The argument is a normalised relative path, with its
-/// trailing slash if it had one. The error says why the path cannot be resolved.
+/// Finds the absolute path of an input file. The argument is a normalised relative path. It ends
+/// with a slash if the original path did. The error says why the path cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {
@@ -22,8 +22,8 @@ impl ResourceSpec {
         for field in relative_inputs(kind, &self.fields) {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
-                // Only warn: this host does not apply the export, and a collect rule may replace
-                // the field.
+                // A warning is enough: this host does not apply the export, and a collect rule may
+                // replace the field.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);

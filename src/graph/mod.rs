@@ -138,7 +138,7 @@ impl Graph {
         self.vertices.values().filter_map(|vertex| vertex.resource.hints().path).collect()
     }
 
-    /// The directories that resources copy from a source.
+    /// The directories whose content is copied from a source.
     pub(crate) fn copied_directories(&self) -> BTreeSet<PathBuf> {
         let copying = self.vertices.values().filter(|vertex| vertex.resource.copies_directory());
         copying.filter_map(|vertex| vertex.resource.hints().path).collect()

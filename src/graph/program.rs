@@ -13,7 +13,8 @@ use crate::kind::{self, FieldError, Kind, Resource};
 use crate::matching::{ThisHost, is_among};
 use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec};
 
-/// A cache for the resource implementation that a kind builds from the fields.
+/// A cache for a resource's implementation. The resource's kind builds this implementation from the
+/// fields.
 ///
 /// The cache is passed from the parser to the graph, so that each resource is built only once.
 /// Changing the fields invalidates the cache. `==` ignores the cache, because its content depends
@@ -196,7 +197,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Returns the program without the resources and rules whose `hosts` exclude this host.
+    /// Returns the part of the program that applies on this host. A resource or rule is left out if
+    /// its `hosts` selector excludes this host.
     pub fn on_host(&self, host: &ThisHost) -> Cow<'_, Program> {
         let rule = |one: &CollectRule| match one {
             CollectRule::Legacy { .. } => true,
@@ -232,7 +234,7 @@ impl Program {
     }
 }
 
-/// A collected resource, after its collect rule has rewritten it and checked it against `allow`.
+/// A collected resource. Its collect rule has already rewritten it and checked it against `allow`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collected {
     /// The resource's kind, and its name on this host.

@@ -2,9 +2,9 @@
 //!
 //! This module does not report cycles; [`super::declared_cycles`] does.
 
-/// For each of `n` vertices, the length of the longest path to it from a vertex without
-/// predecessors. Each edge is a pair `(from, to)`. For a vertex in a cycle, only the paths that
-/// lead into the cycle count.
+/// Returns the rank of each of the `n` vertices. The rank is the length of the longest path that
+/// starts at a vertex without predecessors and ends at the ranked vertex. Each edge is a pair
+/// `(from, to)`. For a vertex in a cycle, only the paths that lead into the cycle count.
 pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<usize> {
     let (mut first, mut waits_for) = (vec![0; n + 1], vec![0_usize; n]);
     for (from, to) in edges.clone() {

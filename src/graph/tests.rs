@@ -350,8 +350,8 @@ proptest! {
     }
 }
 
-/// Runs the `msg`, `password` and `exec` resources of the graph. Returns for each whether it still
-/// had state from an earlier run.
+/// Runs the `msg`, `password` and `exec` resources of the graph. Returns whether each resource
+/// still had state from an earlier run.
 async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let resource = |kind: &str| graph.vertices[&ResourceId::new(kind, "x")].resource.clone();
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });

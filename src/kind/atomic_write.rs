@@ -1,5 +1,5 @@
-//! Writes whole files: the new content goes to a temporary file, which then replaces the old one.
-//! This module also decides where a kind stores data that must survive a restart.
+//! Writes whole files. The new content goes to a temporary file, and that file then replaces the
+//! original. This module also decides where a kind stores data that must survive a restart.
 //!
 //! Only regular files are replaced. If the path is a symbolic link, neither the link nor its target
 //! is changed.
@@ -237,8 +237,8 @@ pub(super) async fn blocking<T: Send + 'static>(
     done.map_err(|error| format!("internal error while accessing the file: {error}"))?
 }
 
-/// The file in which a resource stores data that must survive a restart. The file name is a digest
-/// of the resource name, because resource names may be long and contain any character.
+/// The state file of a resource. It holds the data that must survive a restart. The file name is a
+/// digest of the resource name, because resource names may be long and contain any character.
 pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     let digest = Sha256::digest(id.name().as_bytes());
     let name: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();

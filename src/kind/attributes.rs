@@ -44,7 +44,8 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
     // The entry in `/proc` refers to exactly the opened inode, regardless of the open mode.
     let [old, inode] = [old, new].map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
     let (theirs, ours) = (names(&old)?, names(&inode)?);
-    // Remove an ACL that the new file inherited from its directory, if the old file has none.
+    // The new file may have inherited an ACL from its directory. Remove that ACL if the old file
+    // has no ACL.
     if ours.iter().any(|name| name == ACCESS) && !theirs.iter().any(|name| name == ACCESS) {
         sys::removexattr(&inode, OsStr::from_bytes(ACCESS))?;
     }

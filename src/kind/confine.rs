@@ -1,4 +1,4 @@
-//! Confines the path of a collected resource to the directory that the collect rule allows. The
+//! Keeps the path of a collected resource inside the directory allowed by the collect rule. The
 //! path comes from another host, so it is not trusted.
 //!
 //! No symbolic link can lead out of that directory, no matter who creates the link, or when. Each
@@ -18,7 +18,7 @@ use thiserror::Error;
 use super::directory;
 use super::directory::{LINKS_MAX, link_at, parts, passage};
 
-/// A path, and the directory that it must not leave, if there is one. Both are normalized and
+/// A path, and optionally a directory that the path must stay inside. Both are normalized and
 /// absolute.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConfinedPath<'a> {

@@ -1,9 +1,9 @@
 //! Opens the directory of a file once. All later operations on the file use that directory handle.
 //!
 //! A symbolic link in the path is followed only if no other user can have created it. A link is
-//! trusted if it belongs to root or to the agent's user. It is also trusted if one of these two
-//! users owns its directory and nobody else can write there. Without this check, the owner of a
-//! directory in the path could redirect the agent to any place.
+//! trusted if it belongs to root or to the agent's user. A link is also trusted if its directory
+//! belongs to one of these two users and is writable by nobody else. Without this check, the owner
+//! of a directory in the path could redirect the agent to any place.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -74,9 +74,9 @@ pub(super) struct OpenDirectory<'a> {
     kept: bool,
 }
 
-/// Caches the last opened directory for later runs of resources. Clones share the cache. A resource
-/// with dependencies opens its directory again, because a dependency may have replaced the
-/// directory.
+/// Caches the most recently opened directory, so that later resource runs can reuse it. Clones
+/// share the cache. A resource with dependencies opens its directory again, because a dependency
+/// may have replaced the directory.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 
@@ -178,7 +178,7 @@ impl<'a> OpenDirectory<'a> {
         self.kept
     }
 
-    /// Uses an open directory as the parent of the path.
+    /// Uses the open directory `dir` as the parent of `path`.
     pub(super) fn within(dir: OwnedFd, path: &'a Path) -> Self {
         let name = path.file_name().map_or(Path::new("."), Path::new);
         OpenDirectory { dir: Arc::new(dir), name, kept: false }

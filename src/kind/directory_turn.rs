@@ -1,8 +1,8 @@
 //! Lets only one thread at a time modify a directory.
 //!
-//! The kernel also locks each directory, but threads waste processor time because they spin while
-//! waiting for the kernel's lock. The wait in this module has a timeout, after which the thread
-//! continues without the lock. So one hanging thread cannot block all other threads.
+//! The kernel has its own lock for each directory. But threads spin while they wait for that lock,
+//! and spinning wastes processor time. The wait in this module has a timeout, after which the
+//! thread continues without the lock. So one hanging thread cannot block all other threads.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

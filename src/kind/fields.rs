@@ -1,8 +1,8 @@
 //! Reads typed fields when a resource is built, and formats error messages that several kinds
 //! share.
 //!
-//! The code that created the fields has already checked their types. If a value still has a type
-//! other than the one that the kind declares, the field counts as absent.
+//! The code that created the fields has already checked their types. If a value nevertheless has
+//! the wrong type, the field counts as absent.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -219,7 +219,8 @@ impl<'a> Reader<'a> {
         absent
     }
 
-    /// Rejects fields that have no effect without the field `other`.
+    /// Rejects the fields in `names` if the field `other` is absent, because they would have no
+    /// effect.
     pub(super) fn need(&mut self, names: &[&'static str], other: &str) {
         if self.fields.get(other).is_some_and(|value| *value != Value::Str(String::new())) {
             return;

@@ -160,9 +160,9 @@ enum Action {
 /// The result of one attempt to read and then write the key.
 enum Tried {
     Done(Outcome),
-    /// The store rejected the write, because the key changed after the read. A write is sent again
-    /// if its answer is lost, so the first copy of this write may have caused that change. In that
-    /// case, the string describes the write.
+    /// The store rejected the write, because the key changed after the read. If the answer to a
+    /// write is lost, the write is sent again. So the first copy may itself have changed the key.
+    /// If the write was sent again, the string describes the write.
     Refused(Option<String>),
 }
 
@@ -209,8 +209,8 @@ impl Kv {
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
                 // The key already has the wanted value. `unsure` is set if the previous attempt
-                // sent its write twice and the second copy was rejected. The first copy then made
-                // the change, so report it.
+                // sent its write twice and the second copy was rejected. In that case, the first
+                // copy changed the key, so report a change.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }

@@ -6,8 +6,8 @@ pub(super) fn without(line: &[u8]) -> &[u8] {
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Returns the line ending to use for an added line: the same as at the last line break in the
-/// text, or else `\n`.
+/// Returns the line ending for an added line. This is the last line ending in the text, or `\n` if
+/// the text has none.
 pub(super) fn of(text: &[u8]) -> &'static [u8] {
     let last = text.iter().rposition(|byte| *byte == b'\n');
     match last {
@@ -16,7 +16,7 @@ pub(super) fn of(text: &[u8]) -> &'static [u8] {
     }
 }
 
-/// Returns the line ending that is missing at the end of this text, if any.
+/// If the last line of the text has no line ending, returns the ending to append.
 pub(super) fn missing(text: &[u8]) -> &'static [u8] {
     if matches!(text.last(), None | Some(b'\n')) { b"" } else { of(text) }
 }

@@ -42,8 +42,8 @@ fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
         (Whole(a), Whole(b)) | (Made(a), Made(b)) => (a != b).then_some("content"),
         (Whole(_), Made(_)) | (Made(_), Whole(_)) => Some("content"),
         (Part(a, there), Part(b, other)) => (a == b && there != other).then_some("`state`"),
-        // The whole content conflicts with a `line` resource if it lacks a wanted line or contains
-        // an unwanted one.
+        // One resource sets the whole content, and the other is a `line`. They conflict if the
+        // content lacks a wanted line or contains an unwanted one.
         (Whole(all), Part(one, there)) | (Part(one, there), Whole(all)) => {
             (all.lines().any(|line| line == one) != *there).then_some("content")
         }

@@ -57,8 +57,8 @@ pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
 
-/// The type of a field. Scalars are parsed from their literal text in the graph file, according to
-/// this type.
+/// The type of a field. The type decides how the literal text of a scalar in the graph file is
+/// parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
     /// Any scalar, as its raw text.
@@ -167,9 +167,9 @@ impl Kind {
         self.sends
     }
 
-    /// The fields that say where a resource acts, such as `path`. They cannot receive values with
-    /// `recv`, because the agent derives access rights and automatic edges from them before any
-    /// resource runs.
+    /// The fields that say where a resource acts, such as `path`. The agent derives access rights
+    /// and automatic edges from these fields before any resource runs. So these fields cannot
+    /// receive values with `recv`.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
@@ -191,8 +191,8 @@ impl Kind {
         self.power
     }
 
-    /// Returns the fields that undo a resource. The collecting host applies them once, when no host
-    /// exports that resource any more. `None` if the kind cannot be undone.
+    /// Returns the fields that undo a resource. When no host exports the resource any more, the
+    /// collecting host applies these fields one time. `None` if the kind cannot be undone.
     pub fn inverse(&self, fields: &Fields) -> Option<Fields> {
         (self.inverse)(fields)
     }
@@ -216,7 +216,8 @@ impl Kind {
     }
 
     /// Advice for the user if another program or host keeps undoing the resource's changes. `None`
-    /// if repeated changes can have another cause, such as a changing source file.
+    /// if the resource may have another reason to make repeated changes, such as a source file that
+    /// keeps changing.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -304,8 +305,8 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Tells the file watcher which files the run renames into place, so that these renames do not
-    /// trigger another run.
+    /// Announces to the file watcher each file that the run renames into place. An announced rename
+    /// does not trigger another run.
     pub mover: MoveAnnouncer,
     /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
@@ -320,7 +321,7 @@ pub struct Context {
 #[derive(Clone, Debug, Default)]
 pub struct SentValues(Arc<Mutex<(Fields, Withheld)>>);
 
-/// For each key whose value a run cannot send: the reason, and advice for the user.
+/// The keys whose values a run cannot send. Each key maps to the reason and to advice for the user.
 pub type Withheld = BTreeMap<&'static str, &'static str>;
 
 impl SentValues {
@@ -374,7 +375,7 @@ impl PathsInGraph {
         }
     }
 
-    /// Uses the directories that `make` returns as [`PathsInGraph::copies`].
+    /// Sets [`PathsInGraph::copies`] to the directories that `make` returns.
     #[must_use]
     pub(crate) fn with_copies(
         self,
@@ -383,7 +384,8 @@ impl PathsInGraph {
         PathsInGraph { copies: Arc::new(LazyLock::new(Box::new(make))), ..self }
     }
 
-    /// The directories that resources copy from a source. Those resources also manage the content.
+    /// The directories that resources copy from a source. Such a resource also manages the content
+    /// of its directory.
     pub(crate) fn copies(&self) -> &BTreeSet<PathBuf> {
         &self.copies
     }
@@ -395,8 +397,8 @@ impl PathsInGraph {
         PathsInGraph { whole, ..self }
     }
 
-    /// Sets whether the list is reliable. `sure` is false if paths may be missing because the state
-    /// directory was lost or `--collect` was omitted.
+    /// Sets whether the list is reliable. `sure` is false if the list may lack paths, either
+    /// because the state directory was lost or because `--collect` was omitted.
     #[must_use]
     pub fn as_sure(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }

@@ -26,7 +26,7 @@ impl OwnMoves {
         self.lock().remove(temporary)
     }
 
-    /// Drops all announcements, for use after inotify events were lost.
+    /// Drops all announcements. Call this after inotify events were lost.
     pub fn clear(&self) {
         self.lock().clear();
     }

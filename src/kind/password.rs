@@ -117,8 +117,8 @@ fn make(length: usize) -> Result<String, String> {
     })
 }
 
-/// The stored password, or `None` if there is none. If other users can read the file and changes
-/// are allowed, makes the file private again.
+/// The stored password, or `None` if there is none. If other users can read the file, this function
+/// makes it private again, except in a dry run.
 fn load(path: &Path, apply: bool) -> Result<Option<Vec<u8>>, String> {
     use std::os::unix::fs::PermissionsExt;
     let Some(file) = open(path)? else { return Ok(None) };

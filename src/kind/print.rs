@@ -64,8 +64,8 @@ impl Resource for Print {
         };
         tracing::info!(resource = %self.id, "{}", self.message);
         let line = line + "\n";
-        // Write on the blocking pool: standard output may be a full pipe, which must not block the
-        // event loop.
+        // Write on the blocking pool. Standard output may be a full pipe, and waiting for it must
+        // not block the event loop.
         tokio::task::spawn_blocking(move || {
             let mut out = std::io::stdout().lock();
             out.write_all(line.as_bytes()).and_then(|()| out.flush())

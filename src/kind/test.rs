@@ -1,6 +1,6 @@
-//! The kind `test`: a dummy resource for testing graph files and the passing of values between
-//! resources. It has a field of each type, fails on request, sends known values, and changes
-//! nothing.
+//! The kind `test`: a dummy resource. Use it to test graph files, and to test how values pass
+//! between resources. It has a field of each type, fails on request, sends known values, and
+//! changes nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

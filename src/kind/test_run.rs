@@ -91,7 +91,8 @@ pub(super) fn would_change(result: Result<Outcome, String>) -> String {
     }
 }
 
-/// The fields with mistakes, or `-` for a mistake that concerns the whole resource.
+/// The names of the fields with mistakes. `-` stands for a mistake that concerns the whole
+/// resource.
 pub(super) fn mistakes(kind: &str, name: &str, fields: &[(&str, Value)]) -> Vec<&'static str> {
     let errors = build_values(kind, name, fields).err().unwrap_or_default();
     errors.iter().map(|error| error.field.unwrap_or("-")).collect()

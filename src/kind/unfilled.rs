@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use super::{Context, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
-/// Creates the substitute for a resource that waits for a value. The resource `from` has not yet
-/// sent its value `key`, which should fill `field`.
+/// Creates the substitute for a resource that waits for a value. The field `field` needs the value
+/// `key` from the resource `from`, but that value has not been sent yet.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \

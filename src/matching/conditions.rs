@@ -136,8 +136,8 @@ impl Filter {
                 for one in list {
                     misses.push(one.ask(asked)?);
                 }
-                // Prefer to report a condition that could not be evaluated, since that is more
-                // useful than a condition that is just false.
+                // If a condition could not be evaluated, report that condition. Such a report is
+                // more useful than one about a condition that is just false.
                 let at = misses.iter().position(|miss| miss.skipped).unwrap_or(0);
                 let miss = (at < misses.len()).then(|| misses.swap_remove(at));
                 Some(miss.unwrap_or_else(|| Miss::no("any", "the list is empty".to_owned())))

@@ -1,7 +1,6 @@
 //! Patterns for texts: an exact string, a glob, or a regular expression for the whole text.
 //!
-//! An empty glob, or a pattern with an unclosed bracket, is an error, because it would match
-//! nothing.
+//! Empty globs and patterns with an unclosed bracket are errors, because they would match nothing.
 
 use std::collections::BTreeMap;
 
@@ -72,8 +71,8 @@ fn is_plain(glob: &str) -> bool {
     !glob.is_empty() && !glob.contains(['*', '?', '[', ']', '{', '}', '\\'])
 }
 
-/// Compiles a glob. Does not use globset's own compiler, which panics if compilation fails. That
-/// happens if braces are nested more deeply than the regex library allows.
+/// Compiles a glob. Does not use globset's own compiler, which panics if compilation fails.
+/// Compilation fails if braces are nested more deeply than the regex library allows.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
         return Err("an empty glob matches nothing".to_owned());
@@ -104,7 +103,7 @@ fn regex(text: &str) -> Result<Regex, String> {
     })
 }
 
-/// A list of globs that matches if any glob matches.
+/// A list of globs. The list matches if any of its globs matches.
 #[derive(Clone, Debug)]
 pub struct Globs(Vec<Pattern>);
 

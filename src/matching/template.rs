@@ -16,7 +16,7 @@ pub enum Scope {
     Export,
     /// This host.
     Host,
-    /// All exports that a rule with `gather` combines, and this host.
+    /// This host, and all exports that are combined by a `gather` rule.
     Gather,
 }
 

@@ -32,7 +32,8 @@ impl<'a> Vars<'a> {
         Vars { me, exports: Exports::None }
     }
 
-    /// The values of all gathered exports, in this order, and this host.
+    /// The values of this host and of all gathered exports. The exports keep the order of
+    /// `subjects`.
     pub fn of_all(subjects: &[Subject<'a>], me: &'a ThisHost) -> Self {
         Vars { me, exports: Exports::All(subjects.to_vec()) }
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 /// The maximum number of bends in all edges together. An edge bends in each column that it crosses,
 /// so that it passes between the boxes. A chain of ten thousand resources could need millions of
-/// bends, so such a graph is drawn with straight edges.
+/// bends. A graph that exceeds the limit is drawn with straight edges.
 const BENDS_MAX: usize = 20_000;
 
 /// The number of sweeps over all columns, forwards and backwards. Each sweep sorts the boxes of a
@@ -126,8 +126,8 @@ fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
             free = y + half;
             pushed += y - wanted;
         }
-        // To avoid overlaps, the loop above only moved spots down. Move the whole column up by the
-        // average distance to compensate.
+        // The loop above avoided overlaps by moving spots down, never up. To compensate, move the
+        // whole column up by the average distance that the spots moved.
         let shift = pushed / (wanted.len().max(1) as f64);
         columns[column].iter().for_each(|at| spots[*at].y -= shift);
     }

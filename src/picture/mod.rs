@@ -83,8 +83,8 @@ pub struct Link {
     pub name: Option<String>,
 }
 
-/// The picture of `graph`, which was compiled from `program`. `state` returns the state of a
-/// resource in a running agent.
+/// Returns the picture of `graph`. `program` is the program from which `graph` was compiled.
+/// `state` returns the state of a resource in a running agent.
 pub fn of(
     program: &Program,
     graph: &Graph,
@@ -162,8 +162,8 @@ impl Picture {
         ends.collect()
     }
 
-    /// For each resource, the length of the longest path to it from a resource without
-    /// predecessors.
+    /// The rank of each resource. The rank is the length of the longest path that starts at a
+    /// resource without predecessors and ends at the ranked resource.
     fn ranks(&self) -> Vec<usize> {
         let ends = self.ends();
         graph::ranks(self.resources.len(), ends.iter().map(|edge| (edge.from, edge.to)))

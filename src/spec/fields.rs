@@ -13,8 +13,8 @@ use super::Value;
 type Field = (Cow<'static, str>, Value);
 
 /// The fields of a resource, sorted by name. Absent fields, and those that are null in the file,
-/// are not included. Clones are copy-on-write. This saves memory, because the program and the graph
-/// hold the same fields for up to ten thousand resources.
+/// are not included. Clones are copy-on-write. Sharing saves memory: the program and the graph hold
+/// the same fields, and there can be up to ten thousand resources.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fields(Arc<Vec<Field>>);
 

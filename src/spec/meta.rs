@@ -25,7 +25,7 @@ pub struct Meta {
     pub limit: Option<Limit>,
     /// Locks that the resource holds during a run, sorted and without duplicates.
     pub sema: Vec<Semaphore>,
-    /// Whether loading a new graph restarts the resource if it has failed.
+    /// Whether a failed resource is restarted when a new graph is loaded.
     pub rewatch: bool,
     /// The time limit for one run.
     pub timeout: Option<Duration>,

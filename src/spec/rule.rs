@@ -41,7 +41,7 @@ pub struct FullRule {
     pub unset: Vec<String>,
     /// The meta parameters of the collected resources.
     pub meta: Arc<Meta>,
-    /// The directory that all paths of the collected resources must stay in.
+    /// All paths of the collected resources must stay inside this directory.
     pub within: Option<String>,
     /// The risky effects that the rule explicitly allows.
     pub allow: BTreeSet<Consent>,
@@ -169,7 +169,7 @@ pub enum LabelTest {
 pub enum Matcher {
     /// The text equals this string.
     Is(String),
-    /// The text matches this pattern with `*`, `?`, `[...]` and `{a,b}`.
+    /// The text matches this glob pattern. The pattern can contain `*`, `?`, `[...]` and `{a,b}`.
     Glob(String),
     /// This regular expression matches the whole text.
     Regex(String),
@@ -254,8 +254,8 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// No host wins. A resource that is already applied stays as long as some host still exports
-    /// its values.
+    /// No host wins. If the resource is already applied, it stays as long as some host still
+    /// exports the applied values.
     Hold,
     /// The host that published last.
     Newest,
@@ -340,7 +340,7 @@ pub struct Terms {
     pub to: HostSelector,
     /// The template for the published name. With `None`, the export has the resource's name.
     pub name: Option<String>,
-    /// Labels that collect rules can select by.
+    /// Labels of the export. A collect rule can use them to select exports.
     pub labels: BTreeMap<String, String>,
     /// Fields that are set in the published copy. Their string values are templates.
     pub set: BTreeMap<String, Value>,

@@ -18,7 +18,8 @@ const QUEUE: usize = 16;
 /// The first delay before a retry. It is short, since an election takes about a second.
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest delay before a retry. A store that works again is noticed within this time.
+/// The longest delay before a retry. When the store recovers, a retry notices the recovery within
+/// this time.
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
 /// An event for the reader.
@@ -157,7 +158,7 @@ impl Follower<'_> {
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
             // The keys and the values were read at different revisions. Continue from the older
-            // one, so that the watch reports all changes between the two reads.
+            // revision, so that the watch reports all changes between the two reads.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }
@@ -198,7 +199,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// A store for tests, which can make its calls fail or its watches end early.
+    /// A store for tests. A test can make the store's calls fail or its watches end early.
     #[derive(Default)]
     struct UnreliableStore {
         inner: MemoryStore,

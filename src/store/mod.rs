@@ -142,8 +142,8 @@ pub enum StoreError {
 /// A key-value store with revisions, watches, transactions and leases.
 #[async_trait]
 pub trait Store: Send + Sync {
-    /// Returns all entries whose keys start with `prefix`, which can also be a single key. The read
-    /// is linearizable.
+    /// Returns all entries whose keys start with `prefix`. The prefix can also be a complete key.
+    /// The read is linearizable.
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError>;
     /// Returns one snapshot per prefix. Each snapshot is at least as recent as the preceding
     /// snapshot.

@@ -4,8 +4,8 @@ use super::tree::node::Key;
 use super::tree::syntax_errors;
 use crate::diag::{Diagnostic, suggest};
 
-/// The highest number of messages that are kept, so that a file with many mistakes cannot fill the
-/// memory.
+/// The maximum number of messages to keep. With this limit, a file with many mistakes cannot fill
+/// the memory.
 pub(super) const FOUND_MAX: usize = 2_000;
 
 /// The approximate length limit of a message, in characters. Messages need a limit because they

@@ -87,7 +87,7 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
 }
 
 /// All messages about a file, as `quorate check` prints them. A file without errors always compiles
-/// into a graph, whichever resources the host collects.
+/// into a graph, no matter which resources the host collects.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

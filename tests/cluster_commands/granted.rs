@@ -22,7 +22,7 @@ fn wait<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
     }
 }
 
-/// The files in the folder that a host collects into.
+/// The files in a host's folder for collected files.
 fn collected(host: &Host) -> BTreeSet<String> {
     let entries = std::fs::read_dir(host.path("out")).expect("a folder");
     entries.map(|one| one.expect("an entry").file_name().to_string_lossy().into_owned()).collect()

@@ -196,7 +196,7 @@ impl Host {
         self.end()
     }
 
-    /// Kills the agent, which also ends its etcd.
+    /// Kills the agent. Its etcd ends with it.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         self.end();

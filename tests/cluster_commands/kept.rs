@@ -78,8 +78,8 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
-    // Add a dummy write. etcd records on disk that a write is committed only when the next write
-    // arrives, so the recovery may lose the last write.
+    // Add a dummy write. etcd marks a write as committed on disk later, together with the next
+    // write. The recovery may therefore lose the last write.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
@@ -248,7 +248,8 @@ fn host_restored_on_a_new_machine_publishes_at_once() {
     publishes(&new, "from-the-new-host");
 }
 
-/// The new host has never seen the exports, and ignores the restored store until it is accepted.
+/// The new host has never seen the exports. It ignores the restored store until the user accepts
+/// that store.
 #[test]
 fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let folder = tempfile::tempdir().unwrap();
@@ -272,8 +273,8 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
     assert_eq!(said.code, 0, "{}", said.all());
     status(&new, "1 exported");
-    // The agent waits 5 s for more exports before it gathers them. No event marks the end of this
-    // wait if the file stays as it is.
+    // The agent waits 5 s for more exports before it gathers them. The test has to sleep, because
+    // no event marks the end of this wait when the file does not change.
     std::thread::sleep(Duration::from_secs(7));
     let waiting = status(&new, "quorate collect accept --store");
     assert_eq!(listed(), "a", "{waiting}");

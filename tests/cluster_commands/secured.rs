@@ -196,7 +196,7 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // h4 replaces h3 as a voter. h3 received the CA's key while it was a voter.
+    // h3 is a voter, so it has received the CA's key. Now h4 replaces h3 as a voter.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

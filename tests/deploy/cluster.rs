@@ -78,7 +78,8 @@ impl Cluster {
         cluster
     }
 
-    /// Writes a `site.yaml` with the file `motd`, and with a shell command for each of these hosts.
+    /// Writes a `site.yaml` that manages the file `motd` and runs a shell command on each of these
+    /// hosts.
     pub(crate) fn also_runs(&self, commands: &[(&str, &str)]) {
         let mut text = self.managing(&["motd"]) + "  exec:\n";
         for (host, cmd) in commands {
@@ -143,7 +144,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until the states that `deploy status` shows fulfil the condition.
+    /// Waits until the host states in `deploy status` meet the condition.
     pub(crate) fn until(&self, what: &str, good: impl Fn(&BTreeMap<String, String>) -> bool) {
         let what = || {
             let logs = self.agents.iter().map(|(name, agent)| format!("{name}:\n{}", agent.log()));
@@ -184,7 +185,7 @@ impl Cluster {
         self.folder.path().join("out")
     }
 
-    /// Writes a `site.yaml` in which each host copies these files of the directory.
+    /// Writes a `site.yaml` that makes each host copy these files from the deployed directory.
     pub(crate) fn manages(&self, names: &[&str]) {
         self.write("site.yaml", &self.managing(names));
     }
@@ -314,7 +315,7 @@ impl Cluster {
         })
     }
 
-    /// The keys of deploys that are written or deleted while `something` runs.
+    /// Runs `something`, and returns the deploy keys that were written or deleted meanwhile.
     pub(crate) fn written_during<T>(&self, something: impl FnOnce() -> T) -> (T, Vec<String>) {
         let before = self.revision();
         let result = something();
@@ -333,7 +334,7 @@ pub(crate) async fn put(store: &EtcdStore, all: Vec<(String, Vec<u8>)>) {
     assert!(store.txn(txn).await.expect("etcd answers").applied);
 }
 
-/// The keys and values of a deploy of these files, as the command writes them.
+/// The keys and values that `quorate deploy` would write to deploy these files.
 pub(crate) fn records(id: u64, files: &[(&str, &str)]) -> Vec<(String, Vec<u8>)> {
     let file = |(path, text): &(&str, &str)| deploy::SourceFile {
         path: (*path).to_owned(),

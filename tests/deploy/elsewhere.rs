@@ -1,4 +1,4 @@
-//! Deploys from a machine without an agent, with a token and with certificates.
+//! Tests deploys from a machine that runs no agent. The deploys use a token or certificates.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;

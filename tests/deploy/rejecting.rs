@@ -1,4 +1,4 @@
-//! Deploys that the command or a host rejects.
+//! Tests deploys that are rejected by the command or by a host.
 
 use std::fs;
 
@@ -125,7 +125,7 @@ fn nothing_is_stored_if_all_hosts_run_their_own_files() {
     let err = said.exits(1).err;
     let line = err.split_once("quorate run ").expect("the line of this host").1.trim();
     assert!(line.ends_with(" empty") && line.contains("--hostname h1 "), "{err}");
-    // The `quorate run` command that the error suggests must work.
+    // The error suggests a `quorate run` command. That command must work.
     cluster.kill("h1");
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let agent = cluster.host("h1").start_with(&words);

@@ -1,4 +1,4 @@
-//! `--steps` deploys to more hosts in each step, and rolls back when a host fails.
+//! With `--steps`, a deploy reaches more hosts in each step, and is rolled back when a host fails.
 
 use std::fs;
 use std::process::Stdio;

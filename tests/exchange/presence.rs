@@ -1,9 +1,10 @@
-//! The exports of an agent that is killed, restarts, runs with `--noop`, or has the host name of
-//! another agent.
+//! Tests what happens to exports when their agent is killed, restarts, runs with `--noop`, or has
+//! the host name of another agent.
 
 use super::*;
 
-/// How long exports remain after their host last renewed its lease. Real agents use the same value.
+/// How long a host's exports remain after the last renewal of its lease. Real agents use the same
+/// value.
 const TTL: Duration = Duration::from_secs(60);
 
 /// A graph that exports these files.

@@ -1,4 +1,4 @@
-//! Fields that only some hosts can read, between real agents.
+//! Tests sealed fields with real agents. Only some hosts can read such a field.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -95,7 +95,7 @@ fn disconnected_client_keeps_files_and_collects_afterwards() {
         wait_with(seconds, what, is)
     };
     collected("one", LONG);
-    // The only host that the client knows stops answering.
+    // The client knows only one host. That host stops answering.
     seed.signal_etcd(Signal::SIGSTOP);
     std::thread::sleep(Duration::from_secs(6));
     fs::remove_file(host.folder().join("own")).unwrap();

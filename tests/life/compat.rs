@@ -1,8 +1,8 @@
 //! This version works with the state, output and library interface of a released version.
 //!
-//! `tests/compat/1ad41e5.tar.gz` was made by the program of that commit, with etcd 3.4.23. It holds
-//! the state of the host `compat`, a cluster of one voter (`state/`), its graph (`site.yaml`), and
-//! the output of its commands (`out/`).
+//! `tests/compat/1ad41e5.tar.gz` was made by the program of that commit, with etcd 3.4.23. It comes
+//! from the host `compat`, the only voter of its cluster. It holds that host's state (`state/`),
+//! graph (`site.yaml`) and command output (`out/`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -153,7 +153,7 @@ fn released_commands_flags_and_variables_exist() {
     }
 }
 
-/// The flags, variables and subcommands in a help text, without its examples.
+/// The flags, variables and subcommands in a help text. The examples in the text are skipped.
 fn offered(help: &str) -> BTreeSet<&str> {
     let text = help.split("Examples:").next().unwrap_or(help);
     let mut found = BTreeSet::new();

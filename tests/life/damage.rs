@@ -32,8 +32,8 @@ fn flip(file: &Path, from: u64, step: u64, end: u64) {
     }
 }
 
-/// Kills the third of three voters, damages its directory and starts it again. It must become a
-/// voter with a new id, archive its data, and lose no write.
+/// Kills the third of three voters, damages its directory and starts it again. The host must become
+/// a voter with a new id, archive its data, and lose no write.
 fn comes_back_after(what: &str, damage: impl FnOnce(&[Host; 3])) {
     let (hosts, [first, second, mut third]) = three();
     let writer = Writer::start(&[&hosts[0], &hosts[1]]);
@@ -179,9 +179,9 @@ fn only_member_keeps_its_damaged_data() {
     assert!(host.archived().is_empty());
 }
 
-/// etcd was killed after it had created its log, but before it had recorded the first voter there.
-/// With such a log, etcd can never elect a leader. Starting over is safe, because no other host can
-/// have joined yet.
+/// When etcd was killed, it had created its log but not yet recorded the first voter there. With
+/// such a log, etcd can never elect a leader. Starting over is safe, because no other host can have
+/// joined yet.
 #[test]
 fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");

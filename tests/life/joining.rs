@@ -1,4 +1,4 @@
-//! Joining hosts that die, hang, crash, or advertise a wrong address.
+//! Hosts that die, hang, crash, or advertise a wrong address while they join a cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -145,7 +145,7 @@ fn joining_host_with_wrong_address_blocks_no_other() {
     });
 }
 
-/// The flags of the host's running etcd that begin with `start`.
+/// Returns the flags that begin with `start`, from the command line of the host's running etcd.
 fn flags(host: &Host, start: &str) -> Vec<String> {
     let arguments = host.etcds().into_iter().map(|pid| format!("/proc/{pid}/cmdline"));
     let arguments: Vec<Vec<u8>> = arguments.flat_map(std::fs::read).collect();
@@ -166,8 +166,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // Wait for the flags, because the agent restarts etcd if the member list has changed since etcd
-    // started.
+    // Wait for the flags, because etcd may be restarting. The agent restarts it if the member list
+    // has changed since etcd's start.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();

@@ -113,9 +113,9 @@ impl Site {
             self.agents[victim] = self.start(victim);
         }
         healthy(&self.agents.iter().collect::<Vec<_>>(), 3);
-        // Each listed member must have the ID that one of the three hosts has in its state
-        // directory. Wait for this: a host that was killed while leaving may finish leaving now,
-        // and rejoin with a new ID.
+        // The ID of each listed member must be in the state directory of one of the three hosts.
+        // This can take a while. If a host was killed while leaving, it may finish leaving now and
+        // rejoin with a new ID.
         self.agents[0].until(LONG, |s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
             let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();

@@ -48,7 +48,7 @@ fn members(agent: &Agent) -> Vec<(String, String)> {
     members.iter().map(|one| (text(&one["host"]), text(&one["id"]))).collect()
 }
 
-/// If no spare can replace a dead voter, removing it gains nothing. The voter may also come back.
+/// Removing a dead voter gains nothing if no spare can replace it. The voter may also come back.
 #[test]
 fn dead_voter_keeps_its_place_without_a_spare() {
     let (hosts, mut agents) = three();
@@ -70,7 +70,7 @@ fn dead_voter_keeps_its_place_without_a_spare() {
     assert_eq!(members(&agents[0]), before, "it returns with its id");
 }
 
-/// A spare replaces dead voters, not those that were away for a moment.
+/// A spare replaces a dead voter, but not a voter that was only away for a moment.
 #[test]
 fn voter_that_returns_in_time_keeps_its_place() {
     let (hosts, mut agents) = three();

@@ -60,8 +60,8 @@ struct Site {
 }
 
 impl Site {
-    /// A host that has applied all its files and was then stopped. Its collect rules are in the
-    /// graph or, if `apart`, in a file of their own.
+    /// A host that has applied all its files and was then stopped. Its collect rules are in a
+    /// separate file if `apart` is true, and otherwise in the graph.
     fn new(state: State, apart: bool) -> Site {
         let host = Host::new("h1");
         let fill = |text: &str| text.replace("DIR", &host.folder().display().to_string());

@@ -67,8 +67,8 @@ fn member_is_listed_at_its_new_address_after_a_move() {
 }
 
 /// h3 is removed while it is down. h1 and h2 then get new peer URLs, so the etcd of h3 cannot reach
-/// them. Their etcds are frozen while the agent of h3 starts, so it learns of the removal only
-/// later.
+/// them. The etcds of h1 and h2 are frozen while the agent of h3 starts, so h3 learns of its
+/// removal only later.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();

@@ -199,8 +199,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(slowest < Duration::from_secs(1), "{slowest:?}");
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
-    // A kill can leave etcd with an empty log, with which it can never elect a leader. The agent
-    // archives such data as `unfounded`. No other data may be archived.
+    // A kill can leave etcd with an empty log. With such a log, etcd can never elect a leader. The
+    // agent archives such data as `unfounded`. No other data may be archived.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }
@@ -219,8 +219,8 @@ fn agent_restarted_right_after_a_kill_is_accepted() {
     healthy(&[&agent], 1);
 }
 
-/// A terminal sends Ctrl-C to all its foreground processes. The agent must react to it, but its
-/// etcd must keep running until another member leads.
+/// A terminal sends Ctrl-C to all its foreground processes. The agent must react to the signal, but
+/// etcd must keep running until another member is the leader.
 #[test]
 fn etcd_survives_ctrl_c_until_leadership_has_moved() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

@@ -348,8 +348,8 @@ impl World {
         }
     }
 
-    /// Checks whether the controller has nominated this host, and whether its offer to join is
-    /// still valid.
+    /// Checks whether the controller has nominated this host, and whether the host's offer to join
+    /// is still valid.
     fn follow_orders(&mut self, i: usize, agent: &mut Agent) {
         if agent.membership.awaits_claim() && agent.claim != agent.held {
             self.tell(i, agent, Event::Claim);

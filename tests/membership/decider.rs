@@ -53,7 +53,7 @@ enum What {
 }
 
 impl World {
-    /// Runs the controller of an agent for one tick, if its etcd leads.
+    /// Runs an agent's controller for one tick, if the agent's etcd is the leader.
     pub(crate) fn decide(&mut self, i: usize, agent: &mut Agent) {
         let member = self.hosts[i].child.as_ref().and_then(|c| c.member);
         let leads = member.is_some() && member == self.etcd.leader && self.led(i);
@@ -277,8 +277,8 @@ impl World {
         closed.map(|done| done.revision)
     }
 
-    /// Checks that a membership change is started or finished only by the controller that claimed
-    /// the role last.
+    /// Checks that only the controller with the newest claim starts or finishes a membership
+    /// change.
     fn judge_claim(&mut self, fence: LeaderClaim) {
         let newest = self.etcd.get(&keys::controller()).map(|e| e.revision);
         if newest.is_none_or(|newest| newest != fence.revision) {
@@ -316,8 +316,8 @@ impl World {
         }
     }
 
-    /// Whether it is too early to count a host's unreachable etcd as dead. The etcd counts as dead
-    /// after `DEAD_AFTER`, or after ten times as long if its agent has kept running.
+    /// Whether it is too early to count a host's unreachable etcd as dead. The etcd normally counts
+    /// as dead after `DEAD_AFTER`. If its agent has kept running, the wait is ten times as long.
     fn is_brief(&self, i: usize) -> bool {
         let host = &self.hosts[i];
         let silent = self.now - host.reached_at;

@@ -1,5 +1,5 @@
 //! A simulated etcd cluster: its keys, leases and members. Leases do not expire while there is no
-//! leader. The cluster loses no data, only messages to it get lost.
+//! leader. Messages to the cluster can get lost, but the cluster loses no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -27,7 +27,7 @@ const TROUBLE: u64 = 300_000;
 const END: u64 = 600_000;
 /// The id of the cluster in every answer.
 pub(crate) const CLUSTER: u64 = 7;
-/// How many log entries a member without data lags behind. A learner with this lag cannot be
+/// The lag of a member that has no data, in log entries. A learner with this lag cannot be
 /// promoted.
 const LOG: u64 = 10_000;
 
@@ -217,8 +217,8 @@ impl World {
         })
     }
 
-    /// The time since which both a host's agent and its etcd have been running. Returns a time far
-    /// in the future if either is not running.
+    /// Since when the host's agent and etcd have both been running. Returns a time far in the
+    /// future if either is not running.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {
@@ -258,8 +258,8 @@ impl World {
                 continue;
             }
             let since = *self.hosts[i].reached_since.get_or_insert(self.now);
-            // Count only contact that the controller must have noticed. It checks once a second,
-            // and can be busy for three seconds.
+            // Count a contact only if it lasted long enough for the controller to notice. The
+            // controller checks once a second, and can be busy for three seconds.
             if self.now - since > 4_500 {
                 self.hosts[i].reached_at = self.now;
             }
@@ -290,7 +290,7 @@ impl World {
         self.note(format_args!("{leader} leads"));
     }
 
-    /// The status that a member reports to hosts in this group.
+    /// The status of a member, as seen by the hosts in this group.
     pub(crate) fn probe(&self, group: u64, member: u64) -> Option<MemberStatus> {
         let host = self.host_of(member)?;
         if self.hosts[host].group != group || !self.runs(host) {
@@ -352,7 +352,8 @@ impl World {
         self.hosts[i].child = Some(child);
     }
 
-    /// Lets an etcd process become ready, or end because its member was removed.
+    /// Advances an etcd process. The process may become ready, or it may exit because its member
+    /// was removed.
     fn run_child(&mut self, i: usize) {
         let Some(child) = &self.hosts[i].child else { return };
         if child.ready_at > self.now || child.frozen_until > self.now {
@@ -495,8 +496,8 @@ impl World {
     }
 
     /// Deletes the data of a member, but only if the cluster can tolerate the loss. Does nothing
-    /// while the controller removes a healthy voter. The controller could miss the loss, because
-    /// its view may be two seconds old.
+    /// while the controller removes a healthy voter. The controller's view may be two seconds old,
+    /// so it could remove that voter without knowing of the loss.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

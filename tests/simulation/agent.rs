@@ -57,7 +57,8 @@ pub(crate) struct Agent {
 /// The requests of an agent to the store.
 pub(crate) struct Wish {
     pub(crate) txns: Vec<Txn>,
-    /// The presence record to write, which needs a lease. It is written with the last transaction.
+    /// The presence record to write. The record needs a lease, and is written with the last
+    /// transaction.
     pub(crate) claim: Option<Claim>,
 }
 

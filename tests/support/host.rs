@@ -16,8 +16,8 @@ use sha2::{Digest, Sha256};
 use super::etcd::{etcd, ports};
 use super::{Agent, LONG, PROGRAM, RARE_LOOK, wait_with};
 
-/// The agent that cargo built with the tests. Only debug builds die at the step that
-/// `QUORATE_FAULT` names.
+/// The agent that cargo built with the tests. `QUORATE_FAULT` names a step at which the agent dies.
+/// This works only in debug builds.
 pub(crate) const WITH_FAULTS: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// Parses an environment variable as `N` or `N..M`. Calls `usual` if the variable is not set.
@@ -208,7 +208,7 @@ impl Host {
         identity[field].clone()
     }
 
-    /// The reasons why the host archived data, from the names of the archives.
+    /// The reasons why the host archived data. They are read from the names of the archives.
     pub(crate) fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =
@@ -240,7 +240,7 @@ impl Drop for Still {
     }
 }
 
-/// The number of voters that answer, in a status.
+/// The number of responding voters according to `status`.
 pub(crate) fn voters(status: &Value) -> usize {
     let members = status["cluster"]["members"].as_array().map(Vec::as_slice).unwrap_or_default();
     members.iter().filter(|m| m["role"] == "voter" && m["up"] == true).count()

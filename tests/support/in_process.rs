@@ -174,7 +174,8 @@ pub(crate) async fn listed(port: u16, state: &Path) -> bool {
     answer.contains("peerURLs")
 }
 
-/// The answer of a join port to a request, with or without the host's certificate.
+/// Sends a request to a join port and returns the answer. If `own` is true, the client presents the
+/// host's certificate.
 pub(crate) async fn post(port: u16, path: &str, body: &str, state: &Path, own: bool) -> String {
     let length = body.len();
     let request = format!("POST {path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}");

@@ -29,8 +29,8 @@ fn command_runs_at_the_interval_of_its_timer() {
         wait_for(15, name, || Some(lines(&site, name)).filter(|lines| *lines >= count))
     };
     enough("slow", 2);
-    // Expect one run at the start and three runs that the timer triggers. The count can vary on a
-    // busy machine.
+    // Expect one run at the start, and three more runs triggered by the timer. The count can vary
+    // on a busy machine.
     assert!((3..=6).contains(&enough("fast", 3)), "{:?}", site.read("fast"));
 }
 

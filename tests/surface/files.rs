@@ -281,8 +281,8 @@ fn moved_file_is_created_again() {
     for _ in 0..20 {
         std::fs::write(site.path("d/f2"), "written").expect("a file");
     }
-    // Both files share one event queue, so the agent sees the removal of `f1` after the writes to
-    // the unmanaged `f2`.
+    // Both files share one event queue. The agent therefore sees the writes to the unmanaged file
+    // `f2` first, and then the removal of `f1`.
     std::fs::remove_file(site.path("d/f1")).expect("it was there");
     holds(&site, 5, "d/f1", "x");
     let after = runs(&site) - before;

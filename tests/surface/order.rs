@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// The milliseconds that these tests sleep where mgmt's examples sleep ten seconds.
+/// The sleep time that replaces the ten seconds of mgmt's examples, in milliseconds.
 const TEN: u32 = 500;
 
 /// Seconds that a graph may take beyond its critical path on a busy machine. `cargo xtask bench
@@ -192,7 +192,8 @@ fn command_waits_for_all_three_predecessors() {
     done.took("graph9", 2 * TEN);
 }
 
-/// Three commands fan in to one, which fans out to three more. Another command is independent.
+/// Three commands run before one central command, and three more run after it. Another command is
+/// independent.
 const FANS: Steps<'_> = Steps {
     steps: &[
         ("a", TEN),

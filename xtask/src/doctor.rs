@@ -19,8 +19,8 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Memory that a node needs, in megabytes, measured with etcd and the agent. It is used to estimate
-/// how many nodes fit.
+/// Memory that a node needs, in megabytes. The value was measured with etcd and the agent running.
+/// `doctor` uses it to estimate how many nodes fit in memory.
 const NODE_MB: i64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,12 +62,12 @@ fn local() -> Finding {
 }
 
 /// There are two ways to delay packets: with the kernel's `netem`, or with `netshim` if the kernel
-/// lacks it. `doctor` tests both ways and reports them in one line.
+/// lacks `netem`. `doctor` tests both ways and reports them in one line.
 const DELAY: &str = "delay";
 const QUEUE: &str = "queue";
 
 /// For each network fault: its name, a command that tests it on a loopback device, and the
-/// mechanism that it uses.
+/// mechanism that causes the fault.
 const TRIALS: [(&str, &str, &str); 5] = [
     (DELAY, "/usr/sbin/tc qdisc add dev lo root netem delay 1ms", "using netem"),
     // Run for one second, the shortest time that `netshim` supports.
@@ -113,7 +113,7 @@ fn init(named: &str, trial: &Trial) -> Finding {
     Finding { what: "init", fine, needed, text }
 }
 
-/// Starts a container to test which network faults its kernel supports. Also returns whether that
+/// Starts a container to test which network faults the kernel supports. Also returns whether that
 /// container ran.
 async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
     let all = |text: &str| -> Vec<Finding> {

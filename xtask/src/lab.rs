@@ -78,8 +78,8 @@ pub(crate) struct Lab {
 
 impl Lab {
     /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. If the
-    /// agents are started by hand, it waits only for the containers. It first removes a leftover
-    /// cluster of the same name.
+    /// agents are started by hand, the function waits only for the containers. If a leftover
+    /// cluster has the same name, that cluster is removed first.
     ///
     /// # Errors
     /// The same errors as `cluster up`. After an error, everything that this call created is
@@ -344,8 +344,8 @@ fn runtime() -> anyhow::Result<&'static Runtime> {
 /// Names of the labs that exist or are being created.
 static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Registers a lab for the clean-up after a signal. If a signal is already ending this process, the
-/// function blocks for ever, because the clean-up would miss the new lab.
+/// Registers a lab, so that the clean-up removes it if a signal arrives. If a signal is already
+/// ending this process, the function blocks for ever, because the clean-up would miss the new lab.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
     // Check `ENDING` while holding the lock. The clean-up sets `ENDING` before it reads the names,
@@ -370,7 +370,8 @@ const UNDO: Duration = Duration::from_secs(15);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// A guard that registers a child process while that process changes a lab. After a signal, the
-/// clean-up first interrupts the child and lets it undo its changes. Then it removes the lab.
+/// clean-up first interrupts the child and lets it undo its changes. Then the clean-up removes the
+/// lab.
 pub(crate) struct Acting(u32);
 
 impl Acting {
@@ -470,7 +471,7 @@ async fn on_signal() {
 mod tests {
     use super::*;
 
-    /// Whether an engine is available. Fails if there is none although one is required.
+    /// Whether an engine is available. If an engine is required but not available, the test fails.
     fn engine_there() -> bool {
         let engine = runtime().unwrap().block_on(Engine::connect());
         let required = std::env::var_os("CI").is_some()

@@ -1,8 +1,8 @@
 //! `cargo xtask`: clusters in containers, examples, the verified book, checks, tests and
 //! benchmarks.
 //!
-//! The toolkit runs the built agent and never links its library, so that examples and book test the
-//! same program that users run. `ARCHITECTURE.md` lists the modules.
+//! The toolkit runs the built agent and never links its library. The examples and the book
+//! therefore test the same program that users run. `ARCHITECTURE.md` lists the modules.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -58,9 +58,9 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// Returns a `cargo` command without the environment variables that a parent cargo sets for this
-/// package. The build script of the `ring` crate reads these variables. If they were passed on,
-/// cargo would rebuild `ring` and all packages that use it.
+/// Returns a `cargo` command. A parent cargo process sets environment variables for this package,
+/// and the returned command does not inherit them. The build script of the `ring` crate reads these
+/// variables. If they were passed on, cargo would rebuild `ring` and all packages that use it.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     for (name, _) in std::env::vars_os() {

@@ -33,7 +33,7 @@ impl Dice {
         from.get(index)
     }
 
-    /// Picks a random subset with at least one element, but not all elements. The result is sorted.
+    /// Picks a random subset that is neither empty nor the whole list. The result is sorted.
     pub(crate) fn some(&mut self, from: &[u8]) -> Vec<u8> {
         let count = 1 + self.below(from.len().saturating_sub(1) as u64);
         let mut left = from.to_vec();

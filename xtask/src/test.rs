@@ -40,8 +40,8 @@ pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Run only the kinds of tests whose name contains TEXT. The kinds include unit, toolkit, cli,
-    /// etcd, containers, examples and book
+    /// Run a kind of tests only if the kind's name contains TEXT. The kinds include unit, toolkit,
+    /// cli, etcd, containers, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }
@@ -59,8 +59,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ci = std::env::var_os("CI").is_some();
     let built = |kind: &&Kind| matches!(kind.runner, Runner::Programs { .. });
     println!("{}", plan(&chosen, args.filter.is_some()));
-    // Build the optimised agent in the background, because most of its build is single-threaded
-    // linking. Meanwhile, build the tests and run those that need no agent.
+    // Most of the optimised agent's build is linking, which uses only one thread, so run that build
+    // in the background. Meanwhile, build the tests and run those that need no agent.
     let mut agent = match (std::env::var_os("QUORATE_AGENT"), &args.filter) {
         (Some(path), _) => Agent::Given(path.into()),
         (None, Some(_)) => Agent::WithTests,
@@ -74,8 +74,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // Use a separate temporary directory. Agents of other tests wake up when a file changes in a
-    // directory that they watch, and some tests count these wake-ups.
+    // Use a separate temporary directory. Other tests run agents that watch directories. A file
+    // change in such a directory wakes the agent, and some tests count these wake-ups.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -114,8 +114,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
-/// immediately. Otherwise, the output of each kind is printed when it has ended. If a kind of test
-/// cannot run, its entry is an `Err` with a row for the results table.
+/// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
+/// If a kind of test cannot run, its entry is an `Err` with a row for the results table.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,
@@ -248,7 +248,8 @@ fn without_etcd(kind: &Kind, why: &str) -> Row {
     Row { kind: kind.name.clone(), counts, took: Duration::ZERO, note }
 }
 
-/// Returns an etcd for the tests. Without one, the tests that need it fail and explain what to do.
+/// Returns an etcd for the tests. If there is none, every test that needs etcd fails and explains
+/// what to do.
 fn etcd() -> anyhow::Result<Option<PathBuf>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime
@@ -302,8 +303,8 @@ impl<'a> FirstRun<'a> {
     }
 }
 
-/// Runs the tests, and forwards and counts their output. Returns the first exit status that reports
-/// a failure.
+/// Runs the tests, forwards their output and counts the results. Returns the first exit status that
+/// reports a failure.
 fn watch(
     kind: &Kind,
     runner: &Runner,
@@ -354,7 +355,7 @@ fn with_low_priority(command: Command) -> Command {
     nice
 }
 
-/// Runs one program, and forwards and counts its output. A program that hangs is killed.
+/// Runs one program, forwards its output and counts the results. A program that hangs is killed.
 fn follow(
     command: &mut Command,
     max_silence: Duration,
@@ -399,7 +400,7 @@ fn properties() -> anyhow::Result<BTreeSet<String>> {
     Ok(names)
 }
 
-/// Returns a name for this run that no other run uses.
+/// Returns a unique name for this run.
 fn test_run() -> String {
     static STARTED: std::sync::OnceLock<String> = std::sync::OnceLock::new();
     let name = || {
@@ -463,9 +464,9 @@ impl Tally {
         }
     }
 
-    /// Returns the failed tests to run again, since a busy machine can cause failures. The list is
-    /// empty if too many tests failed or a failed test has no name. It is also empty if a property
-    /// test failed, because a second run would use other values.
+    /// Returns the failed tests that get a second attempt. They may have failed only because the
+    /// machine was busy. The list is empty if too many tests failed or a failed test has no name.
+    /// It is also empty if a property test failed, because a second run would use other values.
     fn tests_to_repeat(&self) -> Vec<String> {
         let named = self.all.failed == self.failed.len() && self.properties.failed == 0;
         if named && self.failed.len() <= MAX_REPEATED { self.failed.clone() } else { Vec::new() }

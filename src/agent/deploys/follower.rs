@@ -1,9 +1,9 @@
 //! Follows the deploys in the store, and sends the deploy that this host should run to the agent's
 //! loop.
 //!
-//! A new deploy starts with a trial: after applying it, the host must still reach its cluster. Only
-//! then does it replace the previous deploy in the state directory. If the trial fails, the host
-//! returns to the previous deploy.
+//! A new deploy starts with a trial: after applying it, the host must still reach its cluster. The
+//! new deploy replaces the previous one in the state directory only after it passes the trial. If
+//! the trial fails, the host returns to the previous deploy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::store::follow::{FollowEvent, follow};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause after a deploy could not be fetched or written.
 const RETRY: Duration = Duration::from_secs(1);
-/// The reason that a host reports for a deploy that cut it off from its cluster.
+/// A host reports this reason if a deploy has cut the host off from its cluster.
 const CUT_OFF: &str = "the host lost contact with the cluster after it applied the deploy; run \
      `quorate deploy rollback`, or retry the deploy with --again";
 
@@ -34,8 +34,8 @@ pub(super) struct Follower {
     /// The graph that the agent runs.
     pub(super) in_force: watch::Receiver<InForce>,
     pub(super) activity: watch::Receiver<Activity>,
-    /// The deploy that is saved in the state directory. The agent applies it if the store is
-    /// unreachable at the next start.
+    /// The deploy that is saved in the state directory. At its next start, the agent applies this
+    /// deploy if the store is unreachable.
     pub(super) saved: watch::Sender<Option<RunningDeploy>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
@@ -158,7 +158,7 @@ impl Follower {
         if !prepared.is_substitute {
             state.sent = Some(prepared.deploy.clone());
         }
-        // This fails only if the agent has ended, and then the loop ends too.
+        // Sending fails only if the agent has ended. In that case, this task's loop ends too.
         drop(self.events.send(DeployEvent::Prepared(Box::new(prepared))).await);
     }
 

@@ -49,7 +49,7 @@ impl Prepared {
     }
 }
 
-/// Tells the task that follows deploys which graph the agent runs.
+/// The graph that the agent runs, as reported to the deploy follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InForce {
     /// No graph, because the first deploy was rejected.

@@ -74,8 +74,8 @@ impl Reader {
         }
     }
 
-    /// Reads the graph file of this host, and writes the input files that it names. Fails if
-    /// they cannot be written.
+    /// Reads this host's graph file, and writes the input files named in that file. Fails if they
+    /// cannot be written.
     pub(super) async fn load(
         &self,
         deploy: Option<RunningDeploy>,

@@ -1,8 +1,9 @@
 //! The deploy in the state directory: its data, and the input files that its resources read.
 //!
-//! `deploy/running.json` names the deploy that the agent runs. `deploy/ID.data` holds the data of a
-//! deploy, and exists for the running and the previous deploy. `deploy/files/ADDRESS/NAME` is an
-//! input file or directory, where ADDRESS is a hash of its name and content.
+//! `deploy/running.json` names the deploy that the agent runs. `deploy/ID.data` holds the data of
+//! one deploy. The running deploy and the previous deploy each have such a file.
+//! `deploy/files/ADDRESS/NAME` is an input file or directory, where ADDRESS is a hash of its name
+//! and content.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -22,8 +23,8 @@ const FOLDER: &str = "deploy";
 const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
-/// How many abandoned deploys a host remembers. A host abandons a deploy that cuts it off from its
-/// cluster. The store keeps the same number of deploys.
+/// How many abandoned deploys a host remembers. A deploy is abandoned if it cuts the host off from
+/// its cluster. The store keeps the same number of deploys.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;

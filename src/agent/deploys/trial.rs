@@ -18,8 +18,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// never converge.
 const RUNS_LIMIT: Duration = Duration::from_secs(600);
 
-/// Waits until the resources of the deploy have run. Returns whether the store then answers within
-/// `limit`.
+/// Waits until the resources of the deploy have run. Then probes the store, and returns whether it
+/// answers within `limit`.
 ///
 /// While resources are running, the store is also probed at intervals, because a resource may hang
 /// after an earlier resource has cut the network.

@@ -1,5 +1,5 @@
-//! Tracks whether this host has read all exports that its collect rules could match. Until then,
-//! resources that purge or that combine many exports have to wait.
+//! Tracks whether this host has read all exports that its collect rules could match. Until then, a
+//! resource has to wait if it purges or if it combines many exports.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub(in crate::agent) struct Completeness {
     pub(in crate::agent) settles_at: Option<Instant>,
     /// Whether exports of other hosts may be missing in the graph.
     pub(in crate::agent) is_lacking: bool,
-    /// Whether a resource in the graph waits until no exports are missing.
+    /// Whether a resource in the graph is waiting for all exports to arrive.
     pub(in crate::agent) has_waiting_purge: bool,
 }
 

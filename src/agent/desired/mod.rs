@@ -24,7 +24,7 @@ pub(super) struct DesiredState {
     pub(super) messages: Vec<String>,
     /// The collected resources that are not applied because a template of their rule fails.
     pub(super) template_failures: Vec<String>,
-    /// Collected resources that must be removed after a restart if no host exports them by then.
+    /// Collected resources that must be removed if they are no longer exported after a restart.
     /// This is a copy of the list in the state directory.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the store when the exports were read.

@@ -1,5 +1,5 @@
 //! Stores pending removals in the state directory. These are the resources collected by rules with
-//! `gone: remove`. After a restart, the agent must remove them if no host exports them by then. The
+//! `gone: remove`. After a restart, the agent must remove those that are no longer exported. The
 //! file does not exist if the store is only in memory. An agent with `--noop` does not write it.
 
 use std::path::Path;
@@ -12,8 +12,8 @@ use crate::store::Store;
 /// The file in the state directory that lists the pending removals.
 const FILE: &str = "removes.json";
 
-/// Reads the resources that were collected before the restart and must be removed if no host
-/// exports them any more.
+/// Reads the pending removals from before the restart. These collected resources must be removed if
+/// no host exports them any more.
 pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     let path = state_dir.join(FILE);
     if !store.leases_expire() {

@@ -1,6 +1,6 @@
 //! Fetches the content of large exports, which the store holds in several parts. The export's
-//! record states the size and digest. No more than that size is fetched, and content that does not
-//! match is rejected.
+//! record states the size and digest. The fetcher reads at most that size, and rejects content that
+//! does not match the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

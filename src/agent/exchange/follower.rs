@@ -1,9 +1,9 @@
 //! Follows the exports of all hosts, and provides the current view.
 //!
-//! The follower watches the presence keys of all hosts, the topics (channel and kind) that this
-//! host's rules need, and this host's own records. It sends the first view after the initial read.
-//! It keeps the last view while the store is unavailable. It also keeps that view if the store's
-//! revision is lower than expected, since the store may have been replaced.
+//! The follower watches this host's own records and the presence keys of all hosts. It also watches
+//! the topics (channel and kind) that this host's rules need. It sends the first view after the
+//! initial read. It keeps the last view while the store is unavailable. It also keeps that view if
+//! the store's revision is lower than expected, since the store may have been replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(super) struct OwnRecords {
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The topics in which this host's records are known, with the latest revision of each topic.
+    /// The latest revision of each topic in which the follower knows this host's records.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether this host's export records match the summary in its publisher record.
     pub(super) whole: bool,
@@ -80,8 +80,9 @@ struct FollowedPrefix {
     answers: bool,
     revision: i64,
     /// The newest store version that the follower knew when it requested this prefix. If the answer
-    /// has an older version, the store may have been replaced. The check ignores versions that
-    /// arrive after the request, because parallel reads can finish in any order.
+    /// has an older version, the store may have been replaced. The answer is not compared with
+    /// versions that the follower learned after the request, because parallel reads can finish in
+    /// any order.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -277,8 +278,8 @@ impl Follower {
         self.update_view();
     }
 
-    /// Follows this host's records in all topics in which the host has published exports or wants
-    /// to publish some.
+    /// Follows this host's records in every topic where the host has published or wants to publish
+    /// exports.
     fn follow_own(&mut self) {
         let mut slots = self.own.slots(&self.host);
         if let Some(wanted) = &*self.channels.wanted.borrow_and_update() {

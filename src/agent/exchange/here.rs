@@ -32,8 +32,8 @@ pub(in crate::agent) struct Exchange {
     noop: bool,
     /// How many exports this host wants to publish.
     pub(in crate::agent) wanted: usize,
-    /// Exports that wait for their resource to start running, with their index in the published
-    /// list.
+    /// Exports that wait for their resource to start running. The value is the export's index in
+    /// the published list.
     awaited: HashMap<ResourceId, usize>,
 }
 
@@ -72,8 +72,8 @@ impl Exchange {
     }
 
     /// If the program has templates, waits up to `patience` for the labels of this host. Returns
-    /// true if it has templates and the labels are known in time. The caller must then apply the
-    /// labels.
+    /// true if the program has templates and the labels arrive in time. The caller must then apply
+    /// the labels.
     pub(in crate::agent) async fn knows_site_within(
         &mut self,
         program: &Program,
@@ -122,8 +122,9 @@ impl Exchange {
         });
     }
 
-    /// Publishes these exports. `had_its_turn` says whether a resource has started to run. If it
-    /// has not, its export is delayed until the resource is passed to [`Exchange::turns_came`].
+    /// Publishes these exports. `had_its_turn` says whether a resource has started to run. If a
+    /// resource has not started, its export is delayed until [`Exchange::turns_came`] is called for
+    /// that resource.
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,
@@ -215,9 +216,9 @@ impl Exchange {
         expected.all(|one| there.contains(&(&one.channel, &one.kind, &one.name)))
     }
 
-    /// Whether the store has all exports of this host. Exports that the host's own collect rules
-    /// could match must also have been read back. If an export cannot be published, the agent logs
-    /// the error and does not wait for that export.
+    /// Whether the store has all exports of this host. If the host's own collect rules could match
+    /// an export, the host must also have read that export back. If an export cannot be published,
+    /// the agent logs the error and does not wait for that export.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

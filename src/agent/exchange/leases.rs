@@ -1,5 +1,5 @@
-//! Leases for exports that stay published for a set time after their host is gone. There is one
-//! lease for each duration.
+//! Some exports stay published for a set time after their host is gone. This module holds their
+//! leases. There is one lease for each duration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Refreshes the leases for the `wanted` durations, including leases from before a restart, and
-    /// removes all others. Returns the time of the next refresh.
+    /// Refreshes the leases for the `wanted` durations, even if they date from before a restart.
+    /// Removes all other leases. Returns the time of the next refresh.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

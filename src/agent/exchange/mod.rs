@@ -1,4 +1,4 @@
-//! Exchanges resources with other hosts: publishes the exports of this host and follows those of
+//! Exchanges resources with other hosts: publishes this host's exports and follows the exports of
 //! all hosts.
 
 use std::collections::BTreeSet;
@@ -78,8 +78,8 @@ pub struct ExportsView {
     pub hosts: Arc<Vec<HostName>>,
     /// The topics (channel and kind) for which this view has all exports.
     pub slots: BTreeSet<ExportTopic>,
-    /// A digest of all exports. It is equal on hosts that have seen the same exports, even if they
-    /// follow different topics.
+    /// A digest of all exports. Hosts that have seen the same exports have the same digest, even if
+    /// they follow different topics.
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,
@@ -124,9 +124,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// How many exports need no action now. These are the published exports and the `awaited`
-    /// exports, which wait for their resource to run. A waiting export counts once, even if the
-    /// store holds an older version of it.
+    /// How many exports need no action now. These are the published exports and the `awaited` ones.
+    /// An awaited export is waiting for its resource to run. A waiting export counts once, even if
+    /// the store holds an older version of it.
     pub fn settled(&self, awaited: usize) -> usize {
         (self.exports + awaited).saturating_sub(self.stays)
     }
@@ -162,8 +162,8 @@ pub struct ExchangeTasks {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Starts the tasks that publish the exports of `host` to `store` and follow the exports of all
-/// hosts. With `noop`, nothing is written.
+/// Starts the exchange tasks. They publish the exports of `host` to `store`, and they follow the
+/// exports of all hosts. With `noop`, nothing is written.
 ///
 /// `state_dir` holds the cached exports and the agent's identity. If the agent restarts within 60
 /// s, it recognizes its presence record by this identity. So the host stays listed as online.
@@ -259,8 +259,8 @@ pub fn start(
 
 impl ExchangeTasks {
     /// Stops the tasks. The host's presence record and exports stay in the store until their leases
-    /// expire, so that a quick restart does not affect other hosts. With `withdraw`, they are
-    /// removed immediately.
+    /// expire, so that a quick restart does not affect other hosts. With `withdraw`, the record and
+    /// the exports are removed immediately.
     pub async fn stop(mut self, withdraw: bool) {
         self.withdraw.store(withdraw, Ordering::Release);
         self.cancel.cancel();

@@ -4,8 +4,8 @@
 //! The publisher compares the store with the desired exports, makes one change, and waits until the
 //! watch reports that change. This loop also repairs keys that other clients have changed.
 //!
-//! The publisher publishes nothing while another agent uses this host name, and writes nothing with
-//! `--noop`.
+//! The publisher publishes nothing while another agent uses this host name. With `--noop`, it
+//! writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -64,7 +64,7 @@ pub(super) struct Publisher {
 /// The publisher's in-memory state.
 #[derive(Default)]
 struct PublisherState {
-    /// The store's ID and revision when this host's records were read last.
+    /// The store's ID and revision at the last read of this host's records.
     seen: (Option<u64>, i64),
     /// The lease of this host's presence record.
     lease: Option<LeaseId>,
@@ -91,9 +91,8 @@ struct PublisherState {
     converged_deploy: Option<u64>,
     /// When exports were last written, or were last waiting to be sealed.
     exported_at: Option<Instant>,
-    /// How often the connection to the store had been lost (`OwnRecords::losses`) when the
-    /// convergence record was last checked. If the count has risen since then, the record must be
-    /// checked again.
+    /// The count of lost store connections (`OwnRecords::losses`) at the last check of the
+    /// convergence record. If the count has risen since then, the record must be checked again.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
@@ -270,8 +269,8 @@ impl Publisher {
         }
     }
 
-    /// Takes over the presence record of another agent. That agent can no longer write afterwards,
-    /// so the next step can replace its exports, as after a restart.
+    /// Takes over the presence record of another agent. The other agent can then no longer write.
+    /// So the next step can replace that agent's exports, as it would after a restart.
     async fn inherit(
         &self,
         state: &mut PublisherState,
@@ -337,7 +336,7 @@ impl Publisher {
         again
     }
 
-    /// Checks after a lost connection whether the store still has the last convergence record. A
+    /// After a lost connection, checks whether the store still has the last convergence record. A
     /// restored store may have an older record.
     async fn check_convergence(
         &self,
@@ -383,9 +382,9 @@ impl Publisher {
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
                     // No export has changed, so report immediately that the host is busy again.
                     Some(_) if before.exports == record.exports => now,
-                    // Delay the report if an export has changed. Otherwise, all hosts would write a
-                    // "busy" record at the same time, although most converge again before anybody
-                    // reads it.
+                    // Delay the report if an export has changed. Otherwise, all hosts would write
+                    // "busy" records at the same time. Most hosts converge again before anybody
+                    // reads these records.
                     Some(since) => since + CONVERGENCE_DELAY,
                     // `quorate deploy` waits for this record, so write it now. But if this host has
                     // just changed its exports, give the other hosts time to receive them first.
@@ -404,8 +403,8 @@ impl Publisher {
         let follows = record.deploy.as_ref().is_some_and(|deploy| deploy.follows);
         let txn = Txn {
             when: vec![Compare::Revision(keys::presence(&self.host), revision)],
-            // If the host follows deploys, its record has no lease. Other hosts can then see which
-            // deploy it runs even while it is offline.
+            // If the host follows deploys, its record has no lease. So even while this host is
+            // offline, other hosts can see which deploy it runs.
             then: vec![Op::Put { key, value, lease: (!follows).then_some(lease) }],
         };
         let committed = with_timeout(self.store.txn(txn)).await?;
@@ -434,8 +433,8 @@ impl Publisher {
         Ok(state.refresh)
     }
 
-    /// Writes this host's presence record together with its exports. Otherwise, other hosts could
-    /// see the host come online with the outdated exports from before its restart.
+    /// Writes this host's presence record together with its exports. With separate writes, other
+    /// hosts could see this host come online with the outdated exports from before its restart.
     async fn claim(
         &self,
         state: &mut PublisherState,
@@ -466,7 +465,8 @@ impl Publisher {
         // this agent's last write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
-            // The lease expired between the two calls. The next step gets a new one.
+            // The lease expired between the calls of `lease` and `commit`. The next step gets a new
+            // lease.
             Err(StoreError::LeaseGone) => {
                 (state.lease, state.refresh) = (None, None);
                 Ok(Some(Instant::now() + RETRY))
@@ -565,8 +565,8 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // Skip the cleanup if this commit writes the presence key. `guard` compares that key, so
-        // any later transaction would fail.
+        // Skip the cleanup if this commit writes the presence key. `guard` requires that key to be
+        // unchanged, so any transaction after the write would fail.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

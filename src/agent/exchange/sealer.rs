@@ -19,7 +19,8 @@ use crate::seal::{PrivateKey, PublicKey};
 use crate::spec::HostSelector;
 use crate::store::Op;
 
-/// The shortest time between two writes of the key, in case another process keeps changing it.
+/// The shortest time between two writes of the key. This limit matters if another process keeps
+/// changing the key.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The hosts for which exports are sealed, with their keys.
@@ -59,8 +60,8 @@ impl Sealer {
         self.last.is_some()
     }
 
-    /// Whether a public key has changed since the exports were sealed, so that they may have to be
-    /// sealed again.
+    /// Whether a public key has changed since the exports were sealed. If so, the exports may have
+    /// to be sealed again.
     pub(super) fn must_reseal(&self) -> bool {
         self.seals() && self.keys.has_changed().unwrap_or(false)
     }

@@ -28,14 +28,15 @@ use crate::store::{Change, Entry, PREFIX, Store};
 const FILE: &str = "site.json";
 /// The pause before the next check of etcd authentication, if the last check failed.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
-/// The pause after a change to hosts or to the policy, to combine several changes.
+/// The pause after the hosts or the policy have changed. It lets the agent combine several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Follows host labels, decommissioned hosts and the policy until the returned receiver is dropped.
 /// The first value comes from the cache file, if there is one.
 ///
 /// `cluster` is used to ask etcd whether authentication is enabled. A record in the store gives the
-/// same information, but it is not trusted, because any client could have written it.
+/// same information. The agent does not trust that record, because any client could have written
+/// it.
 pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,

@@ -43,8 +43,8 @@ struct Unsynced {
 impl Unsynced {
     /// Records the end of a run. The resource's directory needs a sync if the run changed
     /// something. It also needs one if the run failed, since a failed run may have written data.
-    /// Until the first sync, every run counts, since the previous agent may have left unsynced
-    /// data.
+    /// Until the first sync, the directory needs a sync after any run, since the previous agent may
+    /// have left unsynced data.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
@@ -58,8 +58,8 @@ impl Unsynced {
         }
     }
 
-    /// Returns the directories to sync, or `None` while a resource or another sync is running.
-    /// Waiting lets one sync cover all changes.
+    /// Returns the directories to sync. Returns `None` while a resource or another sync is running,
+    /// so that one later sync can cover all changes.
     fn begin(&mut self, at_rest: bool) -> Option<BTreeSet<PathBuf>> {
         if !at_rest || self.busy || self.failure.is_some() || self.folders.is_empty() {
             return None;
@@ -68,8 +68,8 @@ impl Unsynced {
         Some(std::mem::take(&mut self.folders))
     }
 
-    /// Records the result of a sync. A failure is final: the kernel reports it once, so the next
-    /// sync would succeed although data is lost.
+    /// Records the result of a sync. A failure is final. The kernel reports it only once, so the
+    /// next sync would succeed even though data was lost.
     fn ended(&mut self, synced: Synced) {
         self.busy = false;
         self.failure = synced.err();

@@ -1,5 +1,5 @@
-//! Detects resources that another program or host keeps changing back. Their runs are delayed, and
-//! the conflict is reported once.
+//! Detects resources that another program or host keeps changing back. The agent delays the runs of
+//! these resources, and reports the conflict once.
 //!
 //! The agent cannot tell who made a change. So it also delays a resource that keeps changing its
 //! own watched files.
@@ -11,8 +11,8 @@ use tokio::time::{Duration, Instant};
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
-/// If a resource runs again within this time after it changed something, the run counts as part of
-/// a conflict.
+/// If a resource changes something and runs again within this time, the new run counts as part of a
+/// conflict.
 const SOON: Duration = Duration::from_millis(200);
 /// How many runs start without a delay at the beginning of a conflict. The number is high, so that
 /// a person who deletes a file repeatedly still gets immediate repairs.

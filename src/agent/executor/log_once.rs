@@ -22,9 +22,9 @@ pub(crate) struct ResultChange {
 }
 
 impl LoggedResults {
-    /// Records the result of a run. `refreshed` is true if another resource triggered the run.
-    /// A change that a refresh would make is logged every time, even if its text is the same as
-    /// before.
+    /// Records the result of a run. `refreshed` is true if another resource triggered the run. If a
+    /// refresh would make a change, that change is logged every time, even if the message is the
+    /// same as before.
     pub(crate) fn record(
         &mut self,
         vertex: &VertexId,
@@ -38,8 +38,8 @@ impl LoggedResults {
         let Some((generation, before)) = before else {
             return ResultChange { new: true, works_again: false };
         };
-        // If the resource was edited, log again what it would change. Never log the same error
-        // twice in a row.
+        // If the resource was edited, log its pending change again. Never log the same error twice
+        // in a row.
         let same = result.is_err() || (generation == vertex.generation && !refreshed);
         ResultChange {
             new: !(same && before == *result),

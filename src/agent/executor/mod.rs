@@ -410,7 +410,7 @@ impl Executor {
     }
 
     /// Sets the watches of these vertices in batches. No run starts until all watches are set. With
-    /// ten thousand files, this order saves 9 MiB of memory.
+    /// ten thousand files, setting the watches first saves 9 MiB of memory.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -474,7 +474,7 @@ impl Executor {
         None
     }
 
-    /// Starts a run with the values that its resource receives from other resources. These values
+    /// Starts a run, using the values that the resource receives from other resources. These values
     /// can change the resource's watch. Returns an event for the engine if the values are invalid,
     /// or if the changed watch fails or recovers.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {

@@ -26,8 +26,8 @@ const STEP_VERBS: [&str; 11] = [
     "written",
 ];
 
-/// Describes a change that was not made, because of `--noop` for example. `what` is a list of
-/// steps, or the reason why the resource cannot be checked yet.
+/// Describes a change that was skipped, for example because of `--noop`. `what` is a list of steps,
+/// or the reason why the resource cannot be checked yet.
 fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {

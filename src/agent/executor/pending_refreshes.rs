@@ -2,8 +2,8 @@
 //! next start. For example, a service is still reloaded if its file was changed just before the
 //! stop.
 //!
-//! A refresh is delivered only once. Otherwise, a refresh that reboots the machine would do so for
-//! ever. If the agent is killed, its refreshes are lost.
+//! A refresh is delivered only once. Otherwise, a refresh that reboots the machine would cause an
+//! endless reboot loop. If the agent is killed, its refreshes are lost.
 
 use std::path::Path;
 

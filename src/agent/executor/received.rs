@@ -62,8 +62,8 @@ impl ReceivedValues {
         found
     }
 
-    /// Records which values a run sent, and which it could not send. Returns true if there is a new
-    /// failure to send a value, or a new reason for a known failure.
+    /// Records which values a run sent, and which it could not send. Returns true if sending a
+    /// value has just started to fail, or now fails for a different reason.
     pub(crate) fn record_sent(
         &mut self,
         from: &ResourceId,

@@ -47,8 +47,8 @@ impl RunQueue {
 }
 
 impl Executor {
-    /// Starts a run, or queues it if the thread pool is full. The caller must send a returned event
-    /// to the engine.
+    /// Starts a run, or queues it if the thread pool is full. If this function returns an event,
+    /// the caller must send it to the engine.
     pub(super) async fn start_or_queue(&mut self, waiting: QueuedRun) -> Option<Event> {
         let found = self.engine.vertex(&waiting.vertex);
         let blocks = found.is_some_and(|found| found.resource.blocks());
@@ -98,8 +98,9 @@ impl Executor {
     }
 }
 
-/// The result of a run that never began, and whether to log it as a failure. It is a failure if the
-/// run timed out, but not if the agent is stopping or the resource left the graph.
+/// The result of a run that never began, and whether to log it as a failure. The run counts as
+/// failed if it timed out. It does not count as failed if the agent is stopping or the resource
+/// left the graph.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {
     match late {
         Some(limit) => (Err(engine::timeout_message(limit)), true),

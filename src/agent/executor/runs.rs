@@ -73,7 +73,7 @@ impl Runs {
         }
     }
 
-    /// Lets the threads of the pool poll the agent's loop when they have finished runs.
+    /// Allows a pool thread to poll the agent's loop after the thread has finished some runs.
     pub(crate) fn set_loop(&self, turn: Weak<dyn LoopPoll>) {
         self.pool.set_loop(turn);
     }

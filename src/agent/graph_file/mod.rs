@@ -152,8 +152,8 @@ impl GraphFile {
         self.read.begin(move || read::load_again(&path, rules.as_deref(), &before));
     }
 
-    /// Schedules a retry of failed resources after the current read. Returns false if no read is
-    /// running.
+    /// Makes the agent retry failed resources once the current read has ended. Returns false if no
+    /// read is running.
     pub(super) fn revives_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive

@@ -18,8 +18,8 @@ const PIECE_BYTES: usize = 16 << 10;
 /// The maximum number of threads.
 const THREADS_MAX: usize = 8;
 
-/// Parses the text in pieces, without the positions of fields. Returns `None` if the text must be
-/// parsed as a whole, because it is short or one of its pieces cannot be parsed alone.
+/// Parses the text in pieces, without the positions of fields. Returns `None` if the text is short,
+/// or if one of its pieces cannot be parsed alone. The text must then be parsed as a whole.
 pub(crate) fn read(text: &str, path_of: PathOf<'_>) -> Option<(Program, Seams)> {
     let processors = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
     let pieces = yaml::cut(text, PIECE_BYTES)?;

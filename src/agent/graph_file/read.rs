@@ -27,7 +27,7 @@ pub(crate) struct ParsedFile {
     pub(crate) text: String,
     /// The parsed program.
     pub(crate) program: Arc<Program>,
-    /// The places where the text can be split, so that only edited parts are parsed again.
+    /// The places where the text can be split. They allow a reload to parse only the edited parts.
     seams: Seams,
     /// The deploy that the file comes from.
     pub(crate) deploy: Option<RunningDeploy>,
@@ -44,8 +44,8 @@ impl ParsedFile {
         ParsedFile { text, program: Arc::new(program), seams, deploy: None }
     }
 
-    /// Frees the data that is only needed to reload the file quickly. An agent that does not watch
-    /// its file rarely reloads it, and then parses the whole file.
+    /// Frees the data that is only needed to reload the file quickly. Reloads are rare if the agent
+    /// does not watch its file. Without this data, a reload parses the whole file.
     pub(crate) fn forget_text(&mut self) {
         (self.text, self.seams) = (String::new(), Seams::default());
     }
@@ -314,8 +314,8 @@ fn read_stream(path: &Path) -> Result<String, String> {
     text(path, bytes)
 }
 
-/// Reads a graph file. The error is a sentence that begins with the file's name. The function waits
-/// for a writer only if the path is a stream, and reads no more than the size limit.
+/// Reads a graph file. The error is a sentence that begins with the file's name. The function reads
+/// no more than the size limit. It waits for a writer only if the path is a stream.
 pub fn read(path: &Path) -> Result<String, String> {
     if is_stream(path) {
         return read_stream(path);

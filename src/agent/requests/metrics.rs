@@ -1,7 +1,7 @@
 //! Implements `--prometheus-listen`: serves the metrics over HTTP.
 //!
-//! The number of connections, the size of a request and its duration are limited, so that clients
-//! cannot block the agent.
+//! The server limits the number of connections, and the size and duration of each request. So
+//! clients cannot block the agent.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Answers client requests: for the agent's status and metrics, and for changes to host labels, the
-//! policy and other site data.
+//! Answers client requests. Clients can ask for the agent's status and metrics. They can also
+//! change host labels, the policy and other site data.
 
 pub mod metrics;
 pub mod site;

@@ -431,7 +431,7 @@ impl SiteRequests {
         Ok(())
     }
 
-    /// The topics (channel and kind) that each host may export.
+    /// For each host, the topics (channel and kind) in which it may export.
     async fn slots(
         &self,
         cluster: &Operator,
@@ -629,7 +629,7 @@ mod tests {
     #[tokio::test]
     async fn departed_host_without_exports_can_be_decommissioned() {
         let requests = requests();
-        // web1 has left only its labels in the store, and web2 only its deploy status.
+        // The store holds only labels for web1, and only a deploy status for web2.
         said(&requests, label("web1", &[("role", "web")], &[])).await;
         let key = keys::convergence(&HostName::parse("web2").unwrap());
         let then = vec![Op::Put { key, value: b"{}".to_vec(), lease: None }];

@@ -76,8 +76,8 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Value {
-        // Get these values first, since the code below borrows the same channels. Borrowing a
-        // channel twice blocks for ever if another task wants to write to it in between.
+        // Get these values first, since the code below borrows the same channels. If another task
+        // tries to write to a channel between two borrows, the second borrow blocks for ever.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();

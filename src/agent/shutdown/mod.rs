@@ -18,13 +18,13 @@ use crate::engine::Event;
 /// that hangs on a dead disk ignores its cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The state of the shutdown. Methods that advance the shutdown return an event to send to the
+/// The state of the shutdown. When a method advances the shutdown, it returns an event for the
 /// engine.
 pub(super) struct Shutdown {
     pub(super) stage: ShutdownStage,
     /// The exit code, unless a signal forces another one.
     code: u8,
-    /// The command that requested a restart after the shutdown, if any.
+    /// The restart command, if the agent is to restart after the shutdown.
     restart: Option<AgentOrder>,
     /// When `--max-runtime` is over.
     out_of_time: Option<Instant>,

@@ -1,4 +1,4 @@
-//! Defines the shutdown stages that the first, second and third signal lead to.
+//! Defines the shutdown stages after the first, second and third signal.
 
 /// A signal that stops the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-//! Ends the process after the third signal if the agent's loop does not react, for example because
-//! a file system does not answer.
+//! Ends the process if the agent's loop does not react to the third signal. For example, the loop
+//! may be stuck on a file system that does not answer.
 
 use std::io;
 use std::time::Duration;

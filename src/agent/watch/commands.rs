@@ -1,10 +1,11 @@
-//! Runs the commands of `watchcmd` and reports an event for each line that they print, and for each
-//! exit with code 0.
+//! Runs the commands of `watchcmd`. Reports an event whenever a command prints a line or exits with
+//! code 0.
 //!
 //! Each command has one task, which restarts the command when it ends. If the command exits soon
 //! after its start, the pause before the next start grows. Lines that arrive within
-//! [`REPORT_PAUSE`] are merged into one event. A line is also merged into an earlier event that the
-//! agent's loop has not received yet. A failure is reported as an error, not as an event.
+//! [`REPORT_PAUSE`] are merged into one event. If the agent's loop has not received the previous
+//! event yet, a new line is merged into that event. A failure is reported as an error, not as an
+//! event.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -30,9 +31,9 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a restarted command that prints nothing must run before its error is cleared. If the
-/// pause before the restart was longer, the command must run for as long as that pause. A command
-/// that fails repeatedly therefore keeps its error.
+/// If a restarted command prints nothing, its error is cleared after it has run for this long. If
+/// the pause before the restart was longer than this time, the command must run for as long as that
+/// pause. A command that fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long output is read after the command has ended. The time is limited, because a background
@@ -152,8 +153,8 @@ impl Watcher {
         let mut pause = Duration::ZERO;
         loop {
             let begin = Instant::now();
-            // The start can be cancelled, since looking up the command's user can take long, for
-            // example over the network.
+            // Make the start cancellable. It looks up the command's user, and that lookup can be
+            // slow, for example over the network.
             let started = cancel.run_until_cancelled(Running::start(&self.line)).await?;
             let (end, lived, printed) = match started {
                 Ok(running) => {

@@ -79,7 +79,8 @@ enum Command {
     End,
 }
 
-/// Sends commands to the [`FileWatcher`]. The task ends when the last clone is dropped.
+/// Sends commands to the [`FileWatcher`]. The watcher's task ends when the last clone of this
+/// handle is dropped.
 #[derive(Clone, Debug)]
 pub struct FileWatcherHandle {
     commands: mpsc::Sender<Command>,
@@ -283,10 +284,11 @@ impl FileWatcher {
     }
 
     /// Removes the watches before the instance is closed. The kernel needs 8 to 16 ms to close an
-    /// instance with watches, and a tenth of that if they were removed shortly before.
+    /// instance that has watches. It needs a tenth of that time if the watches have just been
+    /// removed.
     async fn end(mut self) {
         for descriptor in self.descriptors.drain().map(|(_, one)| one) {
-            // An error means that the directory, and so its watch, is already gone.
+            // An error means that the directory and its watch are already gone.
             self.kernel.remove(descriptor).ok();
         }
         tokio::time::sleep(MOMENT).await;
@@ -306,8 +308,8 @@ impl FileWatcher {
         error
     }
 
-    /// Tries again to watch polled paths. Reports the IDs that got a watch, and those whose paths
-    /// have changed.
+    /// Tries again to watch polled paths. Reports each ID that got a watch or whose path has
+    /// changed.
     fn poll(&mut self) {
         let retried = self.registry.retry_starved();
         self.run_commands();
@@ -354,8 +356,8 @@ impl FileWatcher {
         }
     }
 
-    /// Detects renames that a run has announced, from a temporary name to the final name. If this
-    /// event completes such a rename, returns the ID that announced it.
+    /// Detects announced renames, in which a run moves a file from a temporary name to its final
+    /// name. If this event completes such a rename, returns the ID that announced it.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {
             self.moves.clear();
@@ -408,8 +410,8 @@ impl FileWatcher {
     }
 }
 
-/// The names of the directories in `dir`. Errors are ignored: the watch on `dir` reports unreadable
-/// and deleted directories.
+/// The names of the directories in `dir`. Errors are ignored, because unreadable and deleted
+/// directories are reported by the watch on `dir`.
 fn directories(dir: &Path, follow: bool) -> Vec<OsString> {
     let nofollow = if follow { OFlag::empty() } else { OFlag::O_NOFOLLOW };
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | nofollow;
@@ -429,8 +431,8 @@ fn trace(dir: &Path, result: &Result<Wd, Refusal>) {
     tracing::trace!(dir = %dir.display(), ?result, "directory watch requested");
 }
 
-/// The events to request from the kernel. They extend the directory's existing mask instead of
-/// replacing it, because another path may need the existing events.
+/// The events to request from the kernel. These events are added to the directory's existing mask.
+/// The mask is not replaced, because another path may need the events in it.
 fn mask(content: bool, follow: bool) -> WatchMask {
     let entries = WatchMask::CREATE
         | WatchMask::DELETE

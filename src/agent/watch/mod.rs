@@ -1,8 +1,8 @@
 //! Watches files and directories with one inotify instance.
 //!
 //! Directories are watched instead of files, so ten thousand files in ten directories need only ten
-//! watches, plus one for each ancestor directory. The watches on the ancestors report when a
-//! missing path appears, or when a directory above it is moved away or back.
+//! watches, plus one for each ancestor directory. The watches on the ancestors detect that a
+//! missing path has appeared. They also detect that an ancestor was moved away or back.
 //!
 //! In a watched tree, every directory has a watch. A new directory is watched first and listed
 //! afterwards, so that no change in between is missed.

@@ -1,6 +1,6 @@
 //! Tracks the watches on files that are mount points, such as `/etc/hosts` in a container. Each
-//! such file needs its own watch. A watch on its directory misses its changes, because the kernel
-//! reports them to the source directory of the bind mount.
+//! such file needs its own watch. A watch on the parent directory misses changes to the file,
+//! because the kernel reports these changes to the source directory of the bind mount.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;

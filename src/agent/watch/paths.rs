@@ -1,5 +1,5 @@
-//! Decides which directories to watch for the requested paths, and which requests an event
-//! concerns. The caller identifies each request by a watch ID.
+//! Decides which directories must be watched to cover the requested paths. Also maps each event to
+//! the affected requests. The caller identifies each request by a watch ID.
 //!
 //! This module makes no system calls. [`PathRegistry::next_command`] returns the caller's next
 //! action, and the caller reports the result.
@@ -57,7 +57,7 @@ pub(super) enum Happened {
     Entry,
     /// A subdirectory was created, removed or moved.
     Directory,
-    /// The content or the attributes of an entry have changed, or those of the directory itself.
+    /// An entry, or the directory itself, has new content or new attributes.
     Content,
     /// The watched directory was moved or removed, or its watch is gone.
     Gone,
@@ -146,9 +146,8 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// The last components of the paths in `dirs`, with the number of paths that end in each. If
-    /// the name in an event is not listed here, `dirs` need not be searched. This is true for most
-    /// events.
+    /// Counts the paths in `dirs` by their last component. Most events carry a name that is not
+    /// listed here. For these events, `dirs` need not be searched.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.
@@ -242,8 +241,8 @@ impl PathRegistry {
         self.forget_unused(path)
     }
 
-    /// Records a request for entries of a directory. Sets the directory's watch again if the watch
-    /// does not report content changes yet.
+    /// Records a request for entries of a directory. If the directory's watch does not report
+    /// content changes yet, the watch is set again.
     fn request_entry(&mut self, path: &Path, note: impl FnOnce(&mut Dir)) {
         let Some(dir) = self.dirs.get_mut(path) else { return };
         note(dir);
@@ -361,8 +360,8 @@ impl PathRegistry {
     }
 
     /// The next command, or `None` if all is done. All removals of watches come before all
-    /// additions. An addition can return the descriptor of an existing watch, and a removal that
-    /// came later would then delete the new watch.
+    /// additions. The order matters because an addition can return the descriptor of an existing
+    /// watch. Removing that descriptor afterwards would delete the new watch.
     pub(super) fn next_command(&mut self) -> Option<WatchCommand> {
         if let Some(wd) = self.to_disarm.pop() {
             return Some(WatchCommand::Disarm(wd));
@@ -493,8 +492,8 @@ impl PathRegistry {
         ids
     }
 
-    /// A fast path for the usual event, which is about an entry that is not itself a watched
-    /// directory. Returns `None` if any watched directory has the same name as the entry.
+    /// A fast path for the usual case: the entry in the event is not itself a watched directory.
+    /// Returns `None` if any watched directory has the same name as the entry.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {

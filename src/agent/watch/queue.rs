@@ -1,6 +1,6 @@
-//! Reads file events from inotify. If many reads in a row return only events that concern no
-//! watched path, the reader pauses between reads. Events during a pause stay in the kernel's queue
-//! and are read after it.
+//! Reads file events from inotify. An event is irrelevant if it concerns no watched path. If many
+//! reads in a row return only irrelevant events, the reader pauses between reads. Events during a
+//! pause stay in the kernel's queue and are read after it.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    /// Creates a file and returns how long its event took, on the test's clock.
+    /// Creates a file and returns the delay until its event arrives, measured on the test's clock.
     async fn event_delay(queue: &mut InotifyQueue, dir: &Path, number: u32) -> Duration {
         let name = format!("f{number}");
         std::fs::write(dir.join(&name), "").unwrap();

@@ -16,8 +16,8 @@ use crate::engine::VertexId;
 use crate::kind::{MoveAnnouncer, Watch, led_to};
 
 /// How many watch IDs are reserved for each source file (the graph file and the `--collect` file).
-/// One ID is for the file itself. The others are for the targets of symbolic links on the way to
-/// the file.
+/// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are
+/// for the targets of these links.
 const IDS_PER_SOURCE: u64 = 16;
 /// IDs below this value belong to the two source files.
 const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
@@ -248,8 +248,8 @@ impl Watches {
         self.errors.get(vertex)?.values().next().cloned()
     }
 
-    /// Returns a handle through which a run announces that it is about to rename a file to the
-    /// vertex's managed path. The managed path is the first path that the vertex watches.
+    /// Returns a handle for announcing renames. A run uses the handle just before it renames a file
+    /// to the vertex's managed path. The managed path is the first path that the vertex watches.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
@@ -270,8 +270,8 @@ impl Watches {
         id
     }
 
-    /// Adds a timer or a watch on a store key. For a watch on a path, adds nothing and returns the
-    /// path, which the caller passes to the file watcher.
+    /// Adds a timer or a watch on a store key. A watch on a path is not added here. The path is
+    /// returned instead, and the caller passes it to the file watcher.
     fn add_other(
         &mut self,
         vertex: &VertexId,
@@ -402,7 +402,8 @@ impl Watches {
         }
     }
 
-    /// The vertices that watch this key, or a prefix of it that ends with a slash.
+    /// The vertices that watch this key or one of its prefixes. Only prefixes that end with a slash
+    /// count.
     pub(crate) fn of_key(&self, key: &str) -> BTreeSet<VertexId> {
         let parts = key.match_indices('/').map(|(slash, _)| &key[..=slash]);
         let watched = parts.chain([key]).filter_map(|part| self.keys.get(part));

@@ -44,8 +44,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Use this host's data even if another host has newer data; to confirm, give this host's name
-    /// as HOST
+    /// Use this host's data even if another host has newer data; as a confirmation, HOST must be
+    /// the name of this host
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
     /// New peer URLs of this host; not needed if the agent is running
@@ -143,8 +143,8 @@ fn recover_through_agent(
         }
         wait(deadline, patience.timeout)?;
     };
-    // Wait for the agent, which restarts even if the recovery failed. If the recovery succeeded,
-    // also wait for a quorum.
+    // The agent restarts even if the recovery failed, so always wait for it. If the recovery
+    // succeeded, also wait for a quorum.
     while !socket::ask(folder, Topic::Status)
         .is_ok_and(|status| !outcome.done || has_quorum(&status))
     {

@@ -20,7 +20,8 @@ const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
 /// The file that lists the client URLs of the cluster, one per line.
 const URLS: &str = "urls";
-/// How many leading digits of the CA certificate's hash form the name of a cluster's directory.
+/// A cluster's directory is named after the hash of the CA certificate. The name uses this many
+/// leading digits.
 const DIGITS: usize = 16;
 
 fn root() -> PathBuf {

@@ -1,5 +1,5 @@
-//! Checks a directory before a deploy. Compiles its graph for each host that follows deploys, and
-//! computes the changes on that host.
+//! Checks a directory before a deploy. For each host that follows deploys, compiles the host's
+//! graph and computes what would change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::IsTerminal as _;
@@ -21,8 +21,8 @@ use crate::matching::ThisHost;
 use crate::spec::Value;
 use crate::store::Store;
 
-/// The check uses this placeholder path as the location of a deploy's input files. A real host
-/// keeps the files in its state directory.
+/// A placeholder for the directory that holds the input files of a deploy during the check. A real
+/// host keeps the files in its state directory.
 const PLACE: &str = "/deployed";
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
 /// first.
@@ -220,8 +220,8 @@ fn compare(
     checked
 }
 
-/// Warns about resources whose `hosts` selects no known host. This is not a mistake, because the
-/// host may join later, but often a name or a label is misspelt.
+/// Warns about resources whose `hosts` field selects no known host. This is not a mistake, because
+/// a matching host may join later. But the cause is often a misspelt name or label.
 fn unused_entries(part: &Part, known: &Known) -> Option<String> {
     let hosts: Vec<ThisHost> = (known.hosts.keys())
         .map(|host| ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) })
@@ -401,7 +401,8 @@ fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> 
     let mut all = removed.chain(written).map(|(path, what)| format!("{} {what}", shown(path)));
     let named = all.by_ref().take(NAMED_FILES).collect::<Vec<_>>().join(", ");
     Some(match all.count() {
-        // The paths and contents are equal, so the executable bits or the directory's name differ.
+        // The paths and contents are equal, so the difference must be in the executable bits or in
+        // the directory's name.
         _ if named.is_empty() => "differs".to_owned(),
         0 => named,
         more => format!("{named}, and {more} more"),

@@ -15,8 +15,8 @@ use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    // Choose the deploys to undo before taking the lock. Otherwise, if two people roll back at the
-    // same time, the second command would undo one more deploy.
+    // Choose the deploys to undo before taking the lock. If the choice came after the lock, two
+    // simultaneous rollbacks would each undo a different deploy.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;
@@ -50,8 +50,8 @@ pub(super) async fn roll_back(
     Ok((newest, wait(&connected.store, (&known, after), &hosts, output.limit()).await))
 }
 
-/// Marks deploys as rolled back. Returns the state of the cluster before the rollback, the deploys
-/// after it, and the changes on the hosts.
+/// Marks deploys as rolled back. Returns the previous state of the cluster, the updated deploys,
+/// and the changes on the hosts.
 async fn mark(
     writer: &Writer,
     (before, ids): (&Deploys, &[u64]),

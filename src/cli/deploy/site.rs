@@ -49,8 +49,8 @@ impl Known {
         Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports })
     }
 
-    /// Transaction conditions that are true as long as no other command has stored or changed a
-    /// deploy.
+    /// Returns the conditions for a transaction. They are true until another command stores or
+    /// changes a deploy.
     pub(super) fn unchanged(&self) -> Vec<Compare> {
         let next = BTreeSet::from([self.deploys.next_id([]), self.deploys.next_id(self.running())]);
         let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
@@ -100,9 +100,8 @@ fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, Kno
     hosts
 }
 
-/// Updates `hosts` after one key in the store has changed. The key holds either the convergence
-/// state of a host, or the record that shows that the host is online. `value` is `None` if the key
-/// was deleted.
+/// Updates `hosts` after one key in the store has changed. The key either holds the convergence
+/// state of a host or marks the host as online. `value` is `None` if the key was deleted.
 pub(super) fn update_host(
     hosts: &mut BTreeMap<HostName, KnownHost>,
     key: &str,

@@ -110,8 +110,8 @@ pub(super) fn write(files: &Directory, path: &Path) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// The state of the git checkout that contains the directory, if there is one. Returns `None` if
-/// git is not installed.
+/// If the directory is in a git checkout, returns the state of that checkout. Returns `None` if git
+/// is not installed.
 pub(super) fn checkout(path: &Path) -> Option<Checkout> {
     let folder = if path.is_dir() { path } else { path.parent()? };
     // Starting git costs as much time as storing a small deploy, so first check that a `.git`

@@ -97,8 +97,8 @@ struct Applied {
 }
 
 impl Applied {
-    /// The exit code for the states of the hosts. It also indicates a failure if somebody has
-    /// rolled the deploy back in the meantime.
+    /// The exit code for the states of the hosts. If somebody has rolled the deploy back in the
+    /// meantime, that also counts as a failure.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
@@ -171,7 +171,7 @@ impl NewDeploy<'_> {
         Ok(Applied { id, is_new, states })
     }
 
-    /// Stores the directory. Returns the number of its deploy, and all deploys afterwards.
+    /// Stores the directory. Returns the number of its deploy, and the updated list of all deploys.
     async fn store(&self, known: &mut Known) -> Result<(u64, Deploys), CommandError> {
         let Connected { store, by, .. } = self.connected;
         let (mut id, mut upload) = self.upload(known)?;

@@ -24,11 +24,11 @@ const SILENCE: Duration = Duration::from_secs(5);
 
 type Hosts = BTreeMap<HostName, KnownHost>;
 
-/// Waits until these hosts are ready, or until the time has passed. Returns their last states.
+/// Waits until these hosts are ready, or until `limit` has passed. Returns their last states.
 ///
-/// `before` is the state of the cluster before the command's change, and `deploys` includes the
-/// change. If the store does not answer, the function does not fail, because the change is already
-/// stored.
+/// `before` is the state of the cluster before the command made its change. `deploys` already
+/// includes that change. If the store does not answer, the function does not fail, because the
+/// change is already stored.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
@@ -80,8 +80,8 @@ pub(super) async fn wait(
     }
 }
 
-/// Updates `hosts` from one event of a watch. If the event replaces all keys, `clear` is first
-/// called on each host to drop its old value.
+/// Updates `hosts` from one event of a watch. If the event replaces all keys, first calls `clear`
+/// for each entry of `hosts` to drop the entry's old value.
 fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {
         FollowEvent::Reset(all) => {

@@ -82,8 +82,8 @@ impl Writer {
     }
 
     /// Takes the lock if it is free. If another command holds the lock, the inner `Err` contains
-    /// the result of reading the lock key. This result is empty if that command has just released
-    /// the lock.
+    /// the result of reading the lock key. The read finds nothing if the other command has just
+    /// released the lock.
     async fn try_lock(
         store: &Arc<dyn Store>,
         by: &str,
@@ -230,8 +230,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// Returns the keys that can be deleted: old deploys that no known host needs, and uploaded data
-/// that belongs to no deploy.
+/// Returns the keys that can be deleted. They hold old deploys that are not needed by any known
+/// host, or uploaded data without a deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;

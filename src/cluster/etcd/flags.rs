@@ -39,15 +39,15 @@ impl Version {
         Some(Version { major: next()?, minor: next()?, patch: next()? })
     }
 
-    /// Whether an etcd of this version can join a cluster whose oldest member runs version
-    /// `oldest`. The same rule decides whether this version can open a data directory that version
-    /// `oldest` wrote.
+    /// Whether an etcd of this version can join a cluster. `oldest` is the oldest version among the
+    /// members. The same rule decides whether this version can open a data directory written by
+    /// `oldest`.
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }
 
-    /// Returns the version to install first when upgrading from `last` to this version, or `None`
-    /// if a direct upgrade works.
+    /// Returns the intermediate version that is needed for an upgrade from `last` to this version.
+    /// Returns `None` if a direct upgrade works.
     ///
     /// etcd can neither skip a minor version nor downgrade to an earlier one. An upgrade to 3.6
     /// needs 3.5.26 or later: otherwise 3.6 treats promoted voters as learners again
@@ -99,8 +99,9 @@ pub struct Child<'a> {
     pub identity: &'a StateIdentity,
     /// Whether etcd creates a cluster.
     pub mode: Mode,
-    /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). etcd then rejects
-    /// a change until all voters have been connected for 5 s, which delays each new voter.
+    /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). With this check,
+    /// etcd rejects a change until all voters have been connected for 5 s. The wait delays each new
+    /// voter.
     pub strict: bool,
     /// The size limit of etcd's data in bytes.
     pub quota: u64,

@@ -1,5 +1,5 @@
-//! Classifies etcd's log lines, to find out why etcd has exited. The exit code does not tell: etcd
-//! exits with 0 after it was removed from the cluster, and with 1 after nearly every other failure.
+//! Classifies etcd's log lines, to find out why etcd has exited. The exit code does not show the
+//! cause. It is 0 after a removal from the cluster, and 1 after nearly every other failure.
 
 use serde::Deserialize;
 
@@ -104,8 +104,8 @@ pub fn read(text: &str) -> Line {
     }
 }
 
-/// Returns the log line that explains why etcd exited. This is the last line that has a class,
-/// ignoring `Slow` and `Foreign`. If no line has such a class, returns the last error line.
+/// Returns the log line that explains why etcd exited. This is the last line with a class other
+/// than `Slow` or `Foreign`. If no line has such a class, returns the last error line.
 pub fn cause(lines: &[Line]) -> Option<&Line> {
     let telling =
         |line: &&Line| line.class.is_some_and(|c| c != Class::Slow && c != Class::Foreign);

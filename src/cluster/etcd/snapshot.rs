@@ -11,8 +11,8 @@ use crate::cluster::time;
 pub const KEPT: usize = 5;
 /// The word in a file name that marks a manually requested snapshot.
 pub const ASKED: &str = "asked";
-/// How many bytes of disk space snapshots must leave free for etcd. etcd's write-ahead log grows in
-/// files of 64 MiB, and etcd exits if it cannot write the next file.
+/// The disk space, in bytes, that snapshots must leave free for etcd. etcd's write-ahead log grows
+/// in files of 64 MiB, and etcd exits if it cannot write the next file.
 pub const RESERVE: u64 = 256 << 20;
 /// The interval between two snapshots of a host, in seconds.
 pub const EVERY: u64 = 6 * 3600;
@@ -68,7 +68,7 @@ fn by_age(names: &[String]) -> (Vec<&String>, Vec<&String>) {
 }
 
 /// Returns the names of the old snapshots to delete. Manual and automatic snapshots are counted
-/// separately, so automatic snapshots never push out a manual one.
+/// separately, so an automatic snapshot never causes the deletion of a manual one.
 pub fn surplus(names: &[String]) -> Vec<String> {
     let (asked, automatic) = by_age(names);
     let oldest = |all: Vec<&String>| {
@@ -104,11 +104,12 @@ pub fn due_in(names: &[String], now: u64) -> u64 {
 }
 
 /// Returns the seconds until this voter's next snapshot. `rank` is the voter's position in the list
-/// of voters. The voters take turns, so that they are not all busy or out of disk space at once.
+/// of voters. The voters take turns. Otherwise they could all be busy, or all run out of disk
+/// space, at the same time.
 ///
 /// `age` is how many seconds the agent has run. The delay is computed from `age` if there is no
-/// snapshot yet. Snapshots that are dated in the future are ignored, so a clock that was wrong for
-/// a while does not stop the schedule.
+/// snapshot yet. Snapshots with a date in the future are ignored. Otherwise a temporarily wrong
+/// clock would stop the schedule.
 pub fn next_in(names: &[String], now: u64, age: u64, (rank, voters): (usize, usize)) -> u64 {
     let (rank, voters) = (rank as u64, (voters as u64).max(1));
     let newest = names.iter().filter_map(|name| Some(parse(name)?.0)).filter(|at| *at <= now).max();

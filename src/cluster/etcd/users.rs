@@ -23,7 +23,8 @@ pub const SHARED: &str = "quorate";
 /// The etcd role of deployers: people or programs that may run `quorate deploy` without an agent.
 pub const DEPLOYER: &str = "quorate-deployer";
 
-/// An export channel and a resource kind. Hosts get the right to export for each such pair.
+/// An export channel and a resource kind. The right to export is granted separately for each such
+/// pair.
 pub type Slot = (String, String);
 
 /// The store key of the [`AuthRecord`].
@@ -31,7 +32,7 @@ pub fn key() -> String {
     format!("{PREFIX}auth")
 }
 
-/// The record under the key `auth`: the authentication settings of the cluster.
+/// The authentication settings of the cluster, stored under the key `auth`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthRecord {
     /// The format version of the record.

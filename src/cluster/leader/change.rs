@@ -1,6 +1,6 @@
 //! Opens, continues and closes tickets. A ticket is the record of one membership change in the
-//! store. etcd's response to a change request can be lost, so the controller checks the member list
-//! to learn whether the change was made.
+//! store. When the controller requests a change, etcd's response can be lost. The controller
+//! therefore checks the member list to learn whether the change was made.
 
 use std::time::Duration;
 
@@ -63,9 +63,8 @@ pub fn ticket(
     })
 }
 
-/// Returns the ticket that adds the next learner right after a promotion, if more voters are
-/// needed. The state after the promotion is predictable, so the controller need not read the
-/// cluster again.
+/// If more voters are needed after a promotion, returns the ticket that adds the next learner. The
+/// state after the promotion is predictable, so the controller need not read the cluster again.
 pub fn next(
     promotion: &ChangeRecord,
     seen: &Topology,

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::records::keys::SiteRecord;
 use crate::cluster::topology::records::{ByHost, Versioned};
 
-/// The label that controls which hosts may vote. A host with the value `no` gets no vote. If any
-/// host has the value `yes`, only such hosts can become voters, but existing voters keep their
-/// votes.
+/// The label that controls which hosts may vote. A host with the value `no` gets no vote. Once any
+/// host has the value `yes`, a host needs that value to become a voter. Existing voters do not need
+/// it to keep their votes.
 pub const LABEL: &str = "quorate/vote";
 
 /// Why a host may not vote.

@@ -10,8 +10,8 @@ use crate::cluster::records::keys;
 use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
-/// The record at [`crate::cluster::records::keys::decision`]. The controller writes it only while
-/// no membership change is due, and only if its content has changed.
+/// The record at [`crate::cluster::records::keys::decision`]. The controller writes this record
+/// only if the content differs from the stored record and no membership change is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The format version ([`crate::cluster::records::keys::VERSION`]).
@@ -74,8 +74,8 @@ impl Explanation {
         Explanation { held, ..self }
     }
 
-    /// Whether no host is joining. A ready learner does not count as joining: the controller has
-    /// decided that it stays a learner for now.
+    /// Returns `true` if no host is joining. A ready learner does not count as joining, because the
+    /// controller has decided to keep it as a learner for now.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -1,5 +1,5 @@
-//! Predicts the changes that follow from the present state, if all hosts follow the controller's
-//! decisions and nothing fails.
+//! Predicts the next changes from the present state. Assumes that all hosts obey the controller's
+//! decisions and that nothing fails.
 
 use serde::{Deserialize, Serialize};
 
@@ -133,8 +133,9 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     ))
 }
 
-/// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. Like
-/// the controller, this counts the voters and all hosts that could become voters.
+/// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. The
+/// function counts hosts as the controller does: the voters, plus all hosts that could become
+/// voters.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::cluster::topology::Member;
 
-/// The store's size at which a warning is logged, in percent of the quota.
+/// A warning is logged when the store's size reaches this percentage of the quota.
 const WARN_PERCENT: u64 = 80;
 /// After a cleanup, remaining NOSPACE alarms are cleared if every member uses less than this
 /// percentage of the quota.
@@ -73,8 +73,8 @@ pub struct SpaceUsage {
 }
 
 impl SpaceUsage {
-    /// Whether all members have enough free space. Otherwise a cleared NOSPACE alarm would be
-    /// raised again at once.
+    /// Whether all members have enough free space. A member without enough space would raise its
+    /// NOSPACE alarm again as soon as the alarm is cleared.
     fn has_room(&self) -> bool {
         let limit = self.quota.saturating_mul(ROOM_PERCENT);
         !self.members.is_empty()

@@ -1,8 +1,8 @@
 //! Builds the conditional transactions that write the cluster's keys.
 //!
 //! If a transaction's condition fails, the caller reads the keys again. Each transaction of the
-//! controller requires that the agent still holds the controller role, so a former controller
-//! cannot write.
+//! controller checks that the agent still holds the controller role. This check stops a former
+//! controller from writing.
 
 use super::explanation::Explanation;
 use crate::cluster::records::keys;
@@ -72,9 +72,9 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Claims a host's name, and ends the host's planned absence. `seen` is the revision of the claim
-/// that an earlier run of the agent left behind. The caller must check that both runs have the same
-/// instance ID.
+/// Claims a host's name, and ends the host's planned absence. An earlier run of the agent may have
+/// left a claim behind. `seen` is the revision of that claim. The caller must check that both runs
+/// have the same instance ID.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {
@@ -98,8 +98,8 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
 /// from an operator. The transaction also deletes the host's offer to run etcd, so that the
 /// controller does not add the host again.
 ///
-/// The caller takes the instance ID in `wish` from the host's name claim (`host/H`). `seen` is the
-/// revision of that claim, or `None` if the host has no claim.
+/// The caller copies the instance ID from the host's name claim (`host/H`) into `wish`. `seen` is
+/// the revision of that claim, or `None` if the host has no claim.
 pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(PerHost::Host.of(host), seen)],

@@ -155,8 +155,8 @@ pub enum Command {
     Readdress,
     /// Start etcd.
     Spawn(Mode),
-    /// Store the IDs of our etcd and the phase `member`. The host that creates a cluster writes the
-    /// cluster's records first.
+    /// Store the IDs of our etcd and the phase `member`. If this host creates the cluster, write
+    /// the cluster's records first.
     Accept {
         /// How etcd was started.
         mode: Mode,
@@ -184,8 +184,8 @@ impl Command {
     }
 }
 
-/// How often to probe this host's etcd. After a switch to another variant, the first probe runs at
-/// once. Later probes follow at intervals.
+/// How often to probe this host's etcd. When the variant changes, the first probe runs at once.
+/// Later probes follow at intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeTiming {
     /// etcd is starting.

@@ -1,9 +1,10 @@
 //! The keys of the cluster in the store, and the JSON records stored under them.
 //!
-//! Parsing returns `None` for a record that this quorate version cannot read. A field has a default
-//! only if older versions did not write it. Deadlines are not stored as times of day, since the
-//! clocks of hosts differ. A deadline is a number of seconds, counted from when a host first sees
-//! the record. [`crate::cluster::leader::writes`] shows which host writes which record.
+//! Parsing returns `None` for a record that this quorate version cannot read. Only fields that are
+//! missing from the records of older versions have a default. Deadlines are not stored as times of
+//! day, since the clocks of hosts differ. A deadline is a number of seconds, counted from when a
+//! host first sees the record. [`crate::cluster::leader::writes`] shows which host writes which
+//! record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ pub fn change() -> String {
     format!("{PREFIX}change")
 }
 
-/// The key under which the controller explains why it makes no further change.
+/// The key of the record that explains why the controller makes no further change.
 pub fn decision() -> String {
     format!("{PREFIX}decision")
 }
@@ -146,7 +147,7 @@ impl PerHost {
 
 /// Serializes a record for the store.
 pub fn write<T: Serialize>(record: &T) -> Vec<u8> {
-    // This fails only for maps whose keys are not strings, and no record has one.
+    // Serialization fails only for a map whose keys are not strings. No record contains such a map.
     serde_json::to_vec(record).unwrap_or_default()
 }
 
@@ -228,8 +229,8 @@ pub struct HostRecord {
     pub version: String,
     /// The version of the host's etcd program.
     pub etcd: Option<String>,
-    /// The SHA-256 of the public key in the host's certificate. It is empty without a certificate,
-    /// and in records of earlier versions.
+    /// The SHA-256 of the public key in the host's certificate. It is empty if the host has no
+    /// certificate, or if an earlier version wrote the record.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// The host's etcd accepts only peers that present a member certificate.
@@ -289,7 +290,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Describes the change for people. The host's name follows this text.
+    /// Returns the change as human-readable text. The host's name follows this text.
     pub fn doing(self) -> &'static str {
         match self {
             ChangeKind::Add => "adding",
@@ -320,7 +321,7 @@ pub struct ChangeRecord {
     pub by: String,
     /// Seconds since 1970, for display only.
     pub started: u64,
-    /// The reason, as text. A controller also recognises a failed join by this text.
+    /// The reason, as text. A controller also uses this text to recognise a failed join.
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]

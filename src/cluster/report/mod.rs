@@ -111,7 +111,8 @@ pub struct MemberReport {
     pub up: bool,
     /// The member is the leader.
     pub leader: bool,
-    /// When the reporting host last saw the member start or stop answering, in seconds since 1970.
+    /// When the member last went up or down, as seen by the reporting host. The time is in seconds
+    /// since 1970.
     pub since: u64,
     /// The status that the member reports; `None` if it does not answer.
     pub health: Option<Health>,

@@ -1,4 +1,4 @@
-//! Requests about the cluster and their answers, as they pass through the agent's socket. For
+//! The requests and answers that concern the cluster and pass through the agent's socket. For
 //! compatibility, new versions may add fields but never remove any.
 
 pub mod permit;
@@ -34,7 +34,8 @@ pub enum Request {
         /// How many hosts may use the token.
         uses: u16,
     },
-    /// A new join token that lets hosts request names and addresses that other hosts already use.
+    /// A new join token. With it, a host can request names and addresses that are already used by
+    /// other hosts.
     SharedToken {
         /// How many seconds the token is valid.
         seconds: u64,
@@ -117,7 +118,8 @@ impl Request {
         Duration::from_secs(match self {
             Request::Status | Request::Explain | Request::History | Request::Token { .. } => 10,
             Request::SharedToken { .. } | Request::DeployerToken { .. } => 10,
-            // These requests may save a snapshot, which takes long with much data or a slow disk.
+            // These requests may save a snapshot. Saving is slow if the store is large or the disk
+            // is slow.
             Request::SnapshotSave | Request::Size { .. } | Request::Remove { .. } => 300,
             _ => 20,
         })

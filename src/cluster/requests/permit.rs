@@ -1,5 +1,5 @@
-//! Checks whether an operator's request about a host is allowed. An allowed request returns the
-//! resulting changes, and a rejection suggests an alternative. A request that would break the
+//! Checks whether an operator's request about a host is allowed. If so, the check returns the
+//! resulting changes. If not, the error suggests an alternative. A request that would break the
 //! quorum is rejected, even with `--force`.
 
 use std::collections::BTreeSet;
@@ -174,7 +174,8 @@ pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitt
             (voter.id, plan.clone(), fewer(&plan))
         }
     };
-    // A name claim outlives its agent by some seconds, so the member must answer too.
+    // A name claim outlives its agent by some seconds. So the host counts as running only if its
+    // member also answers.
     let is_down = known.seen.voters.iter().any(|voter| voter.id == id && !voter.up);
     notes.push(match known.claim(host).is_some() && !is_down {
         true => {

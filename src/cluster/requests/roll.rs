@@ -1,6 +1,6 @@
-//! Decides which agent restarts next, so that writes never stop. Agents restart one at a time, and
-//! only while the cluster can tolerate the loss of a voter. Unhealthy hosts come first, and the
-//! leader last.
+//! Chooses the next agent to restart, in an order that never interrupts writes. Agents restart one
+//! at a time, and only while the cluster can tolerate the loss of a voter. Unhealthy hosts come
+//! first, and the leader last.
 
 use std::collections::BTreeMap;
 

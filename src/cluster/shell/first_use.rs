@@ -15,9 +15,9 @@ use crate::store::{Change, Entry, Store, StoreError};
 /// in less time.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
-/// Lets the rest of the agent use the store after the first attempt to claim the host name. A new
-/// host also waits until the cluster has stopped adding members, because many hosts may have
-/// started together. This second wait is skipped with an external etcd.
+/// Waits for the first attempt to claim the host name, and then lets the rest of the agent use the
+/// store. A new host also waits until the cluster has stopped adding members, because many hosts
+/// may have started together. This second wait is skipped with an external etcd.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
     let mut named = agent.signals.named.subscribe();

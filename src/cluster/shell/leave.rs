@@ -138,8 +138,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return Event::Failed };
     let voters: Vec<_> = members.iter().filter(|m| !m.learner).collect();
     let alone = voters.len() == 1 && voters.iter().any(|m| m.id == serving.member);
-    // This member is the only voter. Predict whether the controller will replace it if it asks to
-    // leave. `plan` uses the same rules as the controller.
+    // This member is the only voter. Predict whether a request to leave would make the controller
+    // replace this member. `plan` uses the same rules as the controller.
     if alone
         && let Some(seen) = leader::observation(agent).await
         && plan::lets_go(&seen, serving.member)
@@ -159,9 +159,9 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
-        // Add the other voters as endpoints. This host needs them to release its host name after
-        // its own etcd has exited. The host that created the cluster may know no other endpoint
-        // yet.
+        // Add the other voters as endpoints. After the local etcd has exited, this host can release
+        // its host name only through them. The host that created the cluster may know no other
+        // endpoint yet.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }
@@ -183,8 +183,8 @@ fn remember_others(agent: &Context, members: &[Member], own: u64) {
     }
 }
 
-/// Stores the URLs of new members until the local etcd exits. etcd sends no events about members,
-/// so they are polled.
+/// Keeps saving the URLs of new members while the local etcd runs. etcd sends no events about
+/// members, so the function polls the member list.
 async fn remember_heirs(agent: Arc<Context>, member: u64) {
     while let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(&agent, &members, member);
@@ -258,8 +258,9 @@ async fn note_absence(agent: &Context) -> bool {
         seconds: AWAY.as_secs(),
         why: "the agent was stopped".into(),
     };
-    // Keep an existing absence record if it allows a longer absence. Such a record must come from
-    // `quorate cluster away`: the record of an earlier stop is removed when the agent starts.
+    // Keep an existing absence record if it allows a longer absence. Only `quorate cluster away`
+    // can have written such a record, because the agent removes the record of an earlier stop at
+    // startup.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

@@ -323,7 +323,7 @@ impl Listen {
 }
 
 impl Context {
-    /// Sets the role of this host, and logs the role if it or its reason has changed.
+    /// Sets the role of this host. Logs the role if the role or the reason has changed.
     fn say(&self, role: Role, reason: Option<String>) {
         self.status.send_if_modified(|status| {
             let new = status.role != role || status.reason != reason;
@@ -339,7 +339,7 @@ impl Context {
         });
     }
 
-    /// Whether the other voters that answered the last probe form a quorum without this host.
+    /// Whether enough other voters answered the last probe to form a quorum without this host.
     fn others_have_quorum(&self) -> bool {
         let Some(member) = self.folder.identity().member else { return false };
         let own = show_id(member);

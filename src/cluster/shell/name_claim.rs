@@ -136,8 +136,8 @@ async fn keep(agent: &Context, claim: NameClaim) {
         match agent.store.refresh(claim.lease).await {
             Ok(()) => last = Instant::now(),
             Err(StoreError::LeaseGone) => return,
-            // Keep trying. The cluster may have no quorum, and leases do not expire in that state,
-            // so the lease may still exist.
+            // Keep trying, since the lease may still exist. Leases do not expire while the cluster
+            // has no quorum.
             Err(error) => {
                 let silent = last.elapsed().as_secs();
                 tracing::debug!(

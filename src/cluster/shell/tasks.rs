@@ -1,6 +1,6 @@
 //! Named tasks that run as long as this host takes part in the cluster. If a task ends
-//! unexpectedly, the agent is notified so that it can restart or exit. Otherwise a broken agent
-//! would keep its place in the cluster.
+//! unexpectedly, the agent is notified so that it can restart or exit. Without this notification, a
+//! broken agent would keep its place in the cluster.
 
 use std::collections::HashMap;
 

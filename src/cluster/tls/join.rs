@@ -14,7 +14,7 @@ use crate::ident::HostName;
 pub const FLAG: &str = "--join-port";
 /// The path for certificate requests.
 pub const CERTIFICATE: &str = "/1/certificate";
-/// The path for requests for the CA's key.
+/// The URL path at which a host requests the CA's key.
 pub const AUTHORITY: &str = "/1/authority";
 /// The default join port is the client port plus this offset. The client port plus 1 is usually the
 /// peer port.

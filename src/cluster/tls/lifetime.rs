@@ -9,7 +9,7 @@ pub const HOST: u64 = 90 * DAY;
 pub const AUTHORITY: u64 = 3650 * DAY;
 /// How far the start of a certificate's validity is backdated, since clocks differ.
 pub const BACKDATED: u64 = HOUR;
-/// The agent warns this long before a certificate expires, if it cannot renew the certificate.
+/// If the agent cannot renew a certificate, it warns this long before the certificate expires.
 pub const WARN: u64 = 14 * DAY;
 
 /// The time in which a certificate is valid, in seconds since 1970.
@@ -22,7 +22,7 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// The validity period of a certificate that is issued now for `lifetime` seconds.
+    /// The validity period of a certificate that is issued now and lasts `lifetime` seconds.
     pub fn new(now: u64, lifetime: u64) -> Self {
         // Short-lived certificates, as in tests, are backdated by at most their lifetime.
         let back = BACKDATED.min(lifetime);

@@ -1,5 +1,6 @@
-//! Rules for certificates and join tokens: which certificates an agent uses, which hosts get a
-//! certificate, how long it is valid, and the messages for rejections.
+//! Rules for certificates and join tokens. They decide which certificates an agent uses, which
+//! hosts get a certificate, and how long a certificate is valid. The module also has the messages
+//! for rejections.
 
 pub mod join;
 pub mod lifetime;

@@ -54,8 +54,8 @@ pub fn advertised(addresses: &Addresses) -> Vec<String> {
 }
 
 /// Returns all names and addresses for this host's certificate. `listen` has the IP addresses that
-/// the host's names resolve to. They are included because etcd checks a peer's source address
-/// against the peer's certificate.
+/// the host's names resolve to. The certificate includes these addresses, because etcd checks a
+/// peer's source address against the peer's certificate.
 pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<String> {
     let mut names = vec![host.to_owned()];
     let behind = listen.iter().filter(|at| !at.ip().is_unspecified()).map(|at| at.ip().to_string());

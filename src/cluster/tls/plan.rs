@@ -31,7 +31,7 @@ pub struct TlsFlags {
     pub user: Option<String>,
     /// `--password-file`
     pub password_file: Option<PathBuf>,
-    /// How long certificates issued by this host are valid; the default is
+    /// The lifetime of the certificates that this host issues; the default is
     /// [`lifetime::HOST`](super::lifetime::HOST).
     pub lifetime: Option<Duration>,
 }
@@ -92,7 +92,7 @@ pub enum Plan {
     Authority,
 }
 
-/// Selects the source of the certificates. `tls` is set if the URLs are `https`, and `server` if
+/// Selects the source of the certificates. `tls` is set if the URLs are `https`. `server` is set if
 /// this host may run etcd.
 pub fn decide(flags: &TlsFlags, tls: bool, server: bool) -> Result<Plan, TlsError> {
     let needs = |given, missing| Err(TlsError::Needs { given, missing });
@@ -154,8 +154,9 @@ fn peer(flags: &TlsFlags, client: &Files) -> Result<Files, TlsError> {
 mod tests {
     use super::*;
 
-    /// Builds flags from letters: `c` certificate, `k` key, `a` authority, upper case for peers;
-    /// `t` token, `T` token file, `u` user, `p` password file.
+    /// Builds flags from letters: `c` (certificate), `k` (key), `a` (authority), `t` (token), `T`
+    /// (token file), `u` (user) and `p` (password file). `C`, `K` and `A` set the corresponding
+    /// peer flags.
     fn flags(letters: &str) -> TlsFlags {
         let file =
             |letter: char| letters.contains(letter).then(|| PathBuf::from(letter.to_string()));

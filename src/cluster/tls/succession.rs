@@ -38,8 +38,9 @@ pub struct AuthorityRecord {
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
-    /// A certificate from the old CA for the new CA's key. Hosts require it as proof. Otherwise
-    /// anybody with write access to the store could make the hosts trust another CA.
+    /// A certificate from the old CA for the new CA's key. Hosts require this certificate before
+    /// they trust the new CA. Without this check, anybody with write access to the store could make
+    /// the hosts trust another CA.
     pub confirmed: String,
     /// The host on which an operator started the replacement.
     pub by: String,

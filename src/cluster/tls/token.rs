@@ -113,7 +113,7 @@ pub struct TokenRecord {
     pub by: String,
     /// The hosts that have used the token.
     pub uses: Vec<Use>,
-    /// Names and addresses that hosts with this token may share with other hosts.
+    /// Names and addresses that this token allows a host to share with other hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
     /// Whether the token is for deployers, and not for hosts.
@@ -247,7 +247,8 @@ pub enum Judged {
     Refuse(JoinRefusal),
 }
 
-/// Checks whether `host` may use a token for the public key with the hash `key`.
+/// Checks whether `host` may exchange a token for a certificate. `key` is the hash of the host's
+/// public key.
 pub fn judge(
     record: Option<&TokenRecord>,
     secret: &Secret,

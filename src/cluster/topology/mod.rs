@@ -1,5 +1,5 @@
 //! The cluster at one moment: its records, its members, and the status that each member reports.
-//! The controller bases its decisions on this view, and the status shows it.
+//! The controller bases its decisions on this view. The status output also shows this view.
 //! [`super::leader::clocks`] adds how long each state has lasted.
 
 pub mod last_members;

@@ -70,8 +70,8 @@ pub struct MemberView {
     /// The member answers with the right cluster ID and member ID, with or without a leader.
     #[serde(default)]
     pub answers: bool,
-    /// When this host last saw a change in whether the member answers, in seconds since 1970. Used
-    /// only for display.
+    /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
+    /// for display.
     #[serde(default)]
     pub since: u64,
     /// The member is the leader.
@@ -172,8 +172,8 @@ impl ClusterView {
         self.quorum && self.note.is_none() && self.members.iter().all(well)
     }
 
-    /// Sets `since` for each member. If a member's state is the same as in `earlier`, it keeps its
-    /// old value. Otherwise `since` becomes `now`.
+    /// Sets `since` for each member. If a member's state is the same as in `earlier`, `since` keeps
+    /// its old value. Otherwise it becomes `now`.
     pub fn remember(&mut self, earlier: &ClusterView, now: u64) {
         for member in &mut self.members {
             let known = earlier.members.iter().find(|one| one.id == member.id);

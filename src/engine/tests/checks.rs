@@ -1,5 +1,5 @@
-//! Checks of the reference model: they compare each command, and the state after each step, with
-//! the model's prediction.
+//! Checks that compare the engine with the reference model. Each command and the state after each
+//! step must match the model's prediction.
 
 use std::collections::BTreeMap;
 
@@ -75,8 +75,8 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock of this vertex that cannot admit another run. Vertices that are ahead in the
-    /// queue also count as holders of the lock. `before` selects these vertices.
+    /// Returns one of this vertex's locks that has no room for another run. Vertices that are ahead
+    /// in the queue also count as holders of the lock. `before` selects these vertices.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -197,8 +197,8 @@ impl Model {
         Ok(())
     }
 
-    /// Whether no vertex is pending or running, or is waiting for one of a limited number of
-    /// retries.
+    /// Whether there is no work left. A vertex counts as work if it is pending or running. It also
+    /// counts if it waits for a retry and its number of retries is limited.
     pub(super) fn is_quiet(&self) -> bool {
         let busy = |(id, state): (&ResourceId, State)| {
             matches!(state, State::Pending | State::Running)

@@ -118,8 +118,8 @@ fn new_notifying_edge_sends_no_refresh() {
     assert_eq!(world.commands(), "run:a refresh:b");
 }
 
-/// A single graph change unblocks z and makes z a predecessor of b. At no point during that step
-/// may b count as blocked by z.
+/// A single graph change unblocks z and makes z a predecessor of b. During that step, b must never
+/// count as blocked by z.
 #[test]
 fn vertex_state_is_updated_after_its_predecessors() {
     let mut world = TestEngine::new();

@@ -1,5 +1,6 @@
-//! A simple second scheduler that checks the engine. After each step it computes from scratch which
-//! commands were due, without counters or queues, and reports differences.
+//! A simple second scheduler that checks the engine. It keeps no counters or queues. After each
+//! step, it computes from scratch which commands were due, and reports any difference from the
+//! engine's commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub(super) struct ModelVertex {
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
     /// `reason` is the clock reading when the latest reason to run arrived. `checked` is the
-    /// reading when the last finished run started.
+    /// reading at the start of the last finished run.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,

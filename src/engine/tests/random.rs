@@ -36,8 +36,8 @@ enum End {
     Failed,
 }
 
-/// One step of a schedule. The numbers in a step choose one of the vertices or runs that exist at
-/// that moment, so every step is valid in every state.
+/// One step of a schedule. Each number in a step selects a vertex or a run from those that exist at
+/// that moment. Every step is therefore valid in every state.
 #[derive(Clone, Copy, Debug)]
 enum Op {
     /// A new random graph.
@@ -359,8 +359,8 @@ impl Schedule {
         Err("the engine never converges".into())
     }
 
-    /// Ends the schedule. The engine must converge both when runs fail and when they succeed. Then
-    /// it must report its stop exactly once.
+    /// Ends the schedule. The engine must converge with failing runs and with successful runs.
+    /// After that, it must report exactly once that it has stopped.
     fn finish_schedule(&mut self) -> Result<(), String> {
         if !self.model.stopping && self.model.graph.is_some() {
             self.send(Event::Resume)?;

@@ -1,7 +1,7 @@
-//! Checks fields from other hosts before they become a resource on this host. A field with a risky
-//! effect needs an entry in the rule's `allow` list (a "consent"). Each field must have the right
-//! type, and paths must stay inside the rule's directory. An invalid value is rejected, never
-//! corrected.
+//! Checks the fields that other hosts export, before this host builds a resource from them. A field
+//! with a risky effect needs an entry in the rule's `allow` list (a "consent"). Each field must
+//! have the right type, and paths must stay inside the rule's directory. An invalid value is
+//! rejected, never corrected.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
 /// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
-/// be a symbolic link. A path equal to `within` must end with a slash, so that an export cannot
-/// replace this directory with a file.
+/// be a symbolic link. If `path` is `within` itself, it must end with a slash. Otherwise an export
+/// could replace the directory with a file.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {

@@ -157,8 +157,8 @@ fn make(
     Ok((fields, built, target))
 }
 
-/// Finds the first export that makes a template fail with `error`. `render` renders the template
-/// with a prefix of `exports` and returns the error, if any.
+/// Finds the first export that makes a template fail with `error`. `render` is called with the
+/// first few items of `exports`. It renders the template and returns the error, if any.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,

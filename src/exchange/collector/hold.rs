@@ -1,6 +1,6 @@
-//! Lets a rule keep its previous resources (its "last set") even though the exports have changed.
-//! This happens if there are too few or too many exports, if their number drops suddenly, or if the
-//! rule waits for more changes.
+//! Lets a rule keep its previous resources (its "last set") even though the exports have changed. A
+//! rule keeps them if there are too few or too many exports, if the number of exports drops
+//! suddenly, or if the rule is waiting for more changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -269,9 +269,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether every host that exports this resource is decommissioned or denied by the export policy.
-/// The policy is not checked if the rule gives the resource another name, because the check needs
-/// the export's original name.
+/// Whether each host that exports this resource is either denied by the export policy or
+/// decommissioned. The policy check needs the export's original name, so the check is skipped if
+/// the rule renames the resource.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -306,9 +306,9 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
         && (!powerful || declared.allow.contains(&Consent::Power))
 }
 
-/// For rules with `gone: freeze`, keeps resources whose exports have disappeared. Does not keep a
-/// resource that is now rejected for a forbidden path, for a missing `allow` entry, or by the
-/// export policy.
+/// For rules with `gone: freeze`, keeps resources whose exports have disappeared. A resource is not
+/// kept if its path is now forbidden, if an `allow` entry is missing, or if the export policy
+/// denies it.
 pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {

@@ -89,8 +89,8 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Groups the verdicts by their result. For a rule that is delaying changes because of `wait`,
-    /// uses the earlier verdicts in `waiting`.
+    /// Groups the verdicts by their result. If a rule is delaying changes because of `wait`, its
+    /// earlier verdicts are taken from `waiting` instead.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -128,7 +128,8 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // XC14 stays in `held`, because it also ends `gone: freeze`.
+                // An export excluded with XC14 stays in `held`. A rule with `gone: freeze` finds it
+                // there and stops keeping the resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

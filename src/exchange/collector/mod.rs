@@ -12,8 +12,8 @@
 //! - adds the edges of the rules ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
-//! export. Legacy rules (in mgmt's format) for the same kind act as one rule, at the position of
-//! the first of them. A bad export affects only its own resource.
+//! export. All legacy rules (in mgmt's format) for the same kind act as one rule. That rule takes
+//! the position of the first one. A bad export affects only its own resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -68,7 +68,8 @@ pub struct Input<'a> {
     /// The collected resources that this host applies now. If two hosts export conflicting versions
     /// of a resource, the version in this list stays.
     pub applied: &'a [Collected],
-    /// Resources that were removed since the previous step because no host exports them any more.
+    /// Resources that have been removed since the previous step. They were removed because no host
+    /// exports them any more.
     pub removed: &'a [ResourceId],
     /// The rules that may exceed `max_drop` in this step, because an operator ran
     /// `quorate collect accept`.
@@ -176,8 +177,8 @@ impl Collector {
         self.program = Arc::downgrade(program);
     }
 
-    /// Compiles new rules and discards results that depend on the previous graph file or site
-    /// settings.
+    /// Compiles new rules. Discards any result that depends on the previous graph file or the
+    /// previous site settings.
     fn compile(&mut self, input: &Input<'_>) {
         let Input { program, me, site, .. } = *input;
         let same_program = std::ptr::eq(self.program.as_ptr(), Arc::as_ptr(program));
@@ -194,8 +195,8 @@ impl Collector {
             return;
         }
         if !(same_program && same_host) {
-            // Keep only a weak pointer. A reload of the graph file can then change the `Program` in
-            // place, which is possible only while it has a single owner.
+            // Keep only a weak pointer. A reload of the graph file can change the `Program` in
+            // place only while the `Program` has a single owner.
             self.program = Arc::downgrade(program);
             self.program_here = match program.on_host(me) {
                 Cow::Borrowed(_) => None,
@@ -372,7 +373,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // Add these only now, because a secret for another host must not prevent a removal.
+        // Add these exports to `held` only after the removals are decided. An export that is sealed
+        // for another host must not prevent a removal.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

@@ -29,8 +29,8 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// All objects that a resource with these fields manages. `built` may hold the already built
-    /// resource, which saves building it again.
+    /// All objects that a resource with these fields manages. If `built` already holds the
+    /// resource, it is not built again.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {
@@ -73,7 +73,8 @@ impl Occupied {
             occupied.fields.insert(resource.id.clone(), resource.fields.clone());
             for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
                 match subject {
-                    // Other hosts may not edit a file in which this host manages even one line.
+                    // If this host manages even one line of a file, other hosts must not edit that
+                    // file.
                     Subject::Path(path) | Subject::Part(path, _) => {
                         occupied.targets.entry(path).or_insert_with(|| resource.id.clone());
                     }

@@ -94,9 +94,9 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
     edges
 }
 
-/// The number of edges that the rule would add. This is the number of resources that the rule
-/// makes, multiplied by the number of resources that it refers to. Exporting hosts can increase
-/// both numbers.
+/// The number of edges that the rule would add. This is the product of two numbers: how many
+/// resources the rule makes, and how many resources the rule refers to. Exporting hosts can
+/// increase both numbers.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
     made_by(&rule.id, resources).len().saturating_mul(others)
@@ -107,7 +107,7 @@ fn made_by<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     resources.iter().filter(mine).map(|one| &one.id).collect()
 }
 
-/// The resources that a reference names: either one resource, or all resources of a rule.
+/// The resources named by a reference: either one resource, or all resources of a rule.
 fn behind<'a>(reference: &'a Reference, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     match reference {
         Reference::Resource(id) => vec![id],

@@ -1,6 +1,6 @@
 //! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
 //! resource, the agent applies its inverse once, for example the same file with `state: absent`.
-//! The agent also removes resources that it created before a restart.
+//! Removal also covers resources that the agent created before its last restart.
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
@@ -25,10 +25,10 @@ use crate::kind::{self, Kind};
 use crate::spec::rule::{Consent, Gone};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// Removes each resource that a rule with `gone: remove` no longer produces, by adding its inverse
-/// to `resources`. `resources` must be sorted by kind and name, and stays sorted. `pending` lists
-/// the resources from before the agent restarted. This function drops the entries of `pending` that
-/// no longer need a removal.
+/// Removes each resource that a rule with `gone: remove` no longer produces. To do so, adds the
+/// resource's inverse to `resources`. `resources` must be sorted by kind and name, and stays
+/// sorted. `pending` lists the resources from before the agent restarted. This function drops the
+/// entries of `pending` that no longer need a removal.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -155,8 +155,8 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // Match exports by kind and host, not by name: a rule may have renamed the resource, and may
-    // have been edited since then.
+    // Match exports by kind and host, not by name. A rule may have renamed the resource, and the
+    // rule itself may have been edited since then.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -182,8 +182,8 @@ fn removal(
 /// are still pending.
 ///
 /// The list omits this host's own exports. After a restart, they would look withdrawn until the
-/// agent publishes them again. The list is stored on disk, so it also omits each inverse with a
-/// field that could be secret.
+/// agent publishes them again. The list also omits any inverse that has a possibly secret field,
+/// because the list is stored on disk.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

@@ -128,8 +128,8 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// The exported fields, such as `dirname`, that could override the path that the rule sets. The
-/// caller removes them.
+/// The exported fields, such as `dirname`, that could override the path set by the rule. The caller
+/// removes them.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
         [place, others @ ..] if set.contains_key(*place) => {

@@ -124,7 +124,7 @@ fn explained(
     }
 }
 
-/// The explanations as text: one line for each export, or all steps with `in_full`.
+/// The explanations as text: one line for each export, or all steps if `in_full` is true.
 pub fn text(all: &[Explained], in_full: bool) -> String {
     let mut text = String::new();
     for one in all {

@@ -1,6 +1,6 @@
-//! Decides whether this agent may publish under the name of its host. An agent replaces another
-//! agent only if the cluster has given it the host name. Otherwise, two agents with one name would
-//! overwrite each other's exports forever.
+//! Decides whether this agent may publish under the name of its host. This agent replaces another
+//! one only if the cluster has given the host name to this agent. Otherwise, two agents with one
+//! name would overwrite each other's exports forever.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
@@ -30,7 +30,7 @@ impl AgentInstance {
     }
 }
 
-/// Another agent that uses this host's name and owns its presence record.
+/// Another agent that uses this host's name and owns the host's presence record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rival {
     /// An agent with another state directory.
@@ -105,8 +105,8 @@ pub fn standing(
 }
 
 /// Whether another process with the same state directory has published since this process last did.
-/// If so, this process stops publishing. Otherwise the two processes would overwrite each other's
-/// exports forever.
+/// If so, this process stops publishing. If it continued, the two processes would overwrite each
+/// other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);
     written > 0 && other && own.revision > Some(written)

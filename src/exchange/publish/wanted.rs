@@ -1,6 +1,6 @@
-//! Computes the exports that a graph file declares for one host, with their names, fields,
-//! recipients and lifetimes. If an export cannot be computed, the agent reports it and publishes no
-//! part of it.
+//! Computes the exports that a graph file declares for one host. Each export has a name, fields,
+//! recipients and a lifetime. If an export cannot be computed, the agent reports it and publishes
+//! no part of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -39,7 +39,7 @@ impl Session {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publisher {
     v: u64,
-    /// The ID of the state directory whose agent wrote this record.
+    /// The state directory ID of the agent that wrote this record.
     pub instance: String,
     /// The ID of the process that wrote this record.
     pub run: String,
@@ -89,7 +89,8 @@ impl Publisher {
         }
     }
 
-    /// Adds the number of records and the checksum of the records in each topic (`CHANNEL/KIND`).
+    /// Adds the total number of records, and one checksum for the records of each topic
+    /// (`CHANNEL/KIND`).
     pub fn with_sets(mut self, count: usize, sets: BTreeMap<String, String>) -> Self {
         self.count = count;
         let lines: String = sets.iter().map(|(slot, sum)| format!("{slot} {sum}\n")).collect();

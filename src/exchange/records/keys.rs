@@ -95,7 +95,8 @@ pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
 }
 
 /// The common prefix of export records and publisher records. A client that watches this prefix
-/// receives both in the order in which they were written. The prefix also covers bodies.
+/// receives both types of record in the order in which they were written. The prefix also covers
+/// bodies.
 pub fn exports_prefix() -> String {
     format!("{PREFIX}{RECORD}")
 }

@@ -1,5 +1,5 @@
-//! Decides which messages about exports mark an agent's health as degraded. Only the code at the
-//! start of the message counts. These codes are part of the interface.
+//! Decides, for each message about exports, whether it marks the agent's health as degraded. Only
+//! the code at the start of the message counts. These codes are part of the interface.
 
 /// Whether the message reports a missing resource: an export that is not applied, or an export of
 /// this host that is not published. Exports that a policy or a rule excludes do not count as
@@ -8,7 +8,8 @@ pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {
         "XC02" | "XC11" | "XC12" | "XC13" => false,
-        // XC14 degrades the health only if it reports that the policy cannot be read.
+        // An XC14 message degrades the agent's health only if the message says that the policy
+        // cannot be read.
         "XC14" => text.starts_with("exports:"),
         _ => ["XC", "XE"].iter().any(|kind| {
             let number = code.strip_prefix(kind);
@@ -17,8 +18,8 @@ pub fn degrades(message: &str) -> bool {
     }
 }
 
-/// The resources that these messages report as not applied because a template failed. The reasons
-/// are left out, because they could contain secrets.
+/// The resources that were not applied because a template failed, according to these messages. The
+/// reasons are left out, because they could contain secrets.
 pub fn template_failures(messages: &[String]) -> Vec<String> {
     let resource = |message: &String| {
         let (subject, _) = message.strip_prefix("XC05 ")?.split_once(": ")?;

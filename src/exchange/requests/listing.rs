@@ -48,8 +48,8 @@ pub struct Row {
     pub why: Option<String>,
     /// The store revision of the last change.
     pub revision: i64,
-    /// The time of the last change, in seconds since 1970 by the clock of its host. `None` if the
-    /// record contains no time.
+    /// The time of the last change, in seconds since 1970 by the exporting host's clock. `None` if
+    /// the record contains no time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
     /// The size of the record in the store, in bytes.
@@ -99,12 +99,12 @@ pub struct StoredSite {
     pub policy: Snapshot,
     /// The public keys of all hosts, used for sealing.
     pub keys: Snapshot,
-    /// The store revision since which etcd has authenticated the writer of each record.
+    /// The store revision at which etcd began to authenticate the writer of each record.
     pub proved: Option<i64>,
 }
 
-/// The key prefixes to read: one for each snapshot in [`StoredSite`], in the order of its fields.
-/// The first prefix selects only records of this channel and kind.
+/// The key prefixes to read, one for each snapshot in [`StoredSite`]. They are in the same order as
+/// the fields of that struct. The first prefix selects only records of this channel and kind.
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
         records_prefix(channel, kind),

@@ -1,5 +1,5 @@
-//! The requests that an agent receives on its socket, and its answers. They concern hosts, exports
-//! and the export policy. To stay compatible, later versions may only add fields.
+//! The requests that an agent receives on its socket, and the agent's answers. The requests concern
+//! hosts, exports and the export policy. To stay compatible, later versions may only add fields.
 
 pub mod document;
 pub mod health;
@@ -102,11 +102,11 @@ pub enum Answer {
 pub struct HostRow {
     /// The name of the host.
     pub host: String,
-    /// Whether the host has a presence record, which means that it is online.
+    /// Whether the host has a presence record. If so, the host is online.
     pub present: bool,
     /// Whether an operator has taken the host out of service.
     pub decommissioned: bool,
-    /// Whether the host has published a public key, so that fields can be encrypted for it.
+    /// Whether the host has published a public key. If so, fields can be encrypted for this host.
     pub sealable: bool,
     /// The labels that an operator has set on the host.
     pub labels: BTreeMap<String, String>,
@@ -155,7 +155,7 @@ pub struct AuthRow {
     pub by: Option<String>,
     /// When authentication was enabled, in seconds since 1970.
     pub at: Option<u64>,
-    /// The store revision since which etcd has authenticated the writer of each record.
+    /// The store revision at which etcd began to authenticate the writer of each record.
     pub proved: Option<i64>,
     /// The etcd users, if the answering host may list them.
     pub users: Vec<String>,

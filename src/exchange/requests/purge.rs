@@ -1,6 +1,6 @@
-//! Updates the publisher record of a host after an operator has removed some of its records. The
-//! publisher record holds checksums over the host's export records. Without the update, collecting
-//! hosts would wait forever for the removed records.
+//! Updates a host's publisher record after an operator has removed some of the host's export
+//! records. The publisher record holds checksums over the host's export records. Without the
+//! update, collecting hosts would wait forever for the removed records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

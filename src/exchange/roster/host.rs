@@ -55,7 +55,7 @@ pub(super) struct Host {
     totals: BTreeMap<String, Total>,
     /// The number of records for each generation (version number of the host's export set).
     generations: BTreeMap<u64, usize>,
-    /// The addresses whose record may have changed since `settled` was last updated.
+    /// The addresses of the records that may have changed since `settled` was last updated.
     dirty: BTreeSet<Address>,
     /// The host's last export set that arrived completely.
     settled: BTreeMap<Address, StoredRecord>,
@@ -79,7 +79,7 @@ pub(super) struct Host {
     pub(super) counted: Option<Sum>,
 }
 
-/// The facts about a host that decide which of its exports are live (not expired).
+/// Facts about a host. They decide which of the host's exports are live (not expired).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shown {
     session: bool,
@@ -136,7 +136,7 @@ impl Host {
         }
     }
 
-    /// Keeps only the exports of these topics in the host's last complete set.
+    /// Filters the host's last complete set: only the exports of these topics remain.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));
@@ -234,7 +234,7 @@ impl Host {
         (lives && !self.shown.gone).then_some(&known.export)
     }
 
-    /// The digests of the bodies that this host's records refer to.
+    /// The digests of the bodies referenced by this host's records.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
         let known = self.apart.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))

@@ -1,5 +1,5 @@
-//! Finds the exports that the rules of a host may select, so that the host watches only those
-//! exports. If a rule's condition depends on large fields, the host fetches these fields.
+//! Finds out which exports a host's rules may select. The host watches only those exports. If a
+//! rule's condition depends on large fields, the host fetches these fields.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ impl Interest {
         slots
     }
 
-    /// Returns a function that checks whether a rule might select an export, before the export's
-    /// fields are fetched.
+    /// Returns a function that checks whether a rule might select an export. The check runs before
+    /// the export's fields are fetched.
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Legacy { .. } => None,

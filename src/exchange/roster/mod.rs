@@ -109,9 +109,9 @@ impl Roster {
         self.settle() || fewer
     }
 
-    /// The hosts whose records do not match their checksums, each with a flag that is true if the
-    /// host is online. An online host is still writing its records, or will repair them. The
-    /// records of an offline host stay incomplete.
+    /// The hosts whose records do not match the published checksums. Each host comes with a flag,
+    /// which is true if the host is online. An online host is still writing its records, or will
+    /// repair them. The records of an offline host stay incomplete.
     pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
         let open = self.summary.open.iter();
         open.map(|name| (name, self.hosts.get(name).is_some_and(|host| host.present.is_some())))
@@ -242,7 +242,7 @@ impl Roster {
         convergence::digest_of_sets(self.summary.said)
     }
 
-    /// Whether all records that `host` has published have arrived.
+    /// Whether all records published by `host` have arrived.
     pub fn is_complete(&self, host: &HostName) -> bool {
         self.hosts.get(host).is_none_or(|host| host.whole)
     }

@@ -202,8 +202,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
         let (key, values) = &histories[at];
         let Some(value) = values.get(next[at]) else { continue };
         next[at] += 1;
-        // Each key has its own revisions, so that they do not depend on how the keys are
-        // interleaved.
+        // Revisions are counted separately for each key, so that the interleaving of the keys does
+        // not affect them.
         changes.push(match value.clone() {
             Some(value) => {
                 let entry = entry(key.clone(), value, next[at] as i64);
@@ -223,8 +223,9 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// All live exports except those of hosts without a publisher record. The export set of such a host
-/// never becomes complete, so its live exports depend on the order of the changes.
+/// The live exports of all hosts that have a publisher record. Hosts without one are left out. The
+/// export set of such a host never becomes complete, so its live exports depend on the order of the
+/// changes.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()
@@ -241,8 +242,8 @@ proptest! {
         let mut read = Roster::default();
         read.replace("", snapshot);
         prop_assert_eq!(settled(&played), settled(&read));
-        // The roster updates these values incrementally, so compare them with a roster that read
-        // everything at once.
+        // The roster updates these values incrementally. Compare them with the values of a second
+        // roster, which has read everything at once.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
         prop_assert!(played.incomplete().eq(read.incomplete()));
@@ -267,7 +268,7 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Update the list only after some of the changes, so that one update covers several
+            // Skip the update of the list after some of the changes. One update then covers several
             // changes.
             if at % 2 == 0 {
                 roster.catch_up(&mut list);

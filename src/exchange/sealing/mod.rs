@@ -1,10 +1,11 @@
 //! Fields of an export that only certain hosts can read. The exporting host seals (encrypts) them,
 //! and the collecting hosts open (decrypt) them.
 //!
-//! Sealing the same fields for the same keys gives the same bytes, so that an unchanged export is
-//! not written again. The encryption also authenticates the export's address and the unencrypted
-//! part of its record. So decryption fails if someone copies the ciphertext into another record, or
-//! changes the path in the record. Sealing needs the public key of every recipient.
+//! Sealing always gives the same bytes for the same fields and keys. An unchanged export is
+//! therefore not written again. The encryption also authenticates the export's address and the
+//! unencrypted part of its record. So decryption fails if someone copies the ciphertext into
+//! another record, or changes the path in the record. Sealing needs the public key of every
+//! recipient.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use crate::seal::{PrivateKey, PublicKey, SealedData};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Change, Entry, Snapshot};
 
-/// A fixed prefix for the associated data that the encryption authenticates.
+/// A fixed prefix for the associated data. The encryption authenticates this data.
 const PURPOSE: &str = "quorate sealed fields 1";
 /// Sealed data is padded to a multiple of this many bytes, to hide the length of a password.
 const PAD: usize = 256;
@@ -91,7 +92,7 @@ impl Keys {
         }
     }
 
-    /// The public key of a host. If `since` is set, keys from earlier revisions are ignored,
+    /// The public key of a host. If `since` is set, keys written before that revision are ignored,
     /// because etcd did not authenticate their writers.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
@@ -108,7 +109,7 @@ pub struct Sealer<'a> {
     pub key: &'a PrivateKey,
     /// The public keys of the other hosts.
     pub keys: &'a Keys,
-    /// The store revision since which etcd has authenticated all writers. Older public keys are
+    /// The store revision at which etcd began to authenticate all writers. Older public keys are
     /// ignored.
     pub since: Option<i64>,
 }

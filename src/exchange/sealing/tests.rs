@@ -122,7 +122,8 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     assert_eq!(text(&legacy, "content").as_deref(), Some(SECRET));
 }
 
-/// Whether lb1 removes the file of a sealed export when web1 exports `then` instead.
+/// Whether lb1 removes the file of a sealed export when web1 replaces that export with the exports
+/// in `then`.
 fn is_removed(then: &[WantedExport], key_then: u8, rest_of_rule: &str) -> bool {
     let rule =
         format!("rule: r, kind: file, within: /, gone: remove, allow: [remove]{rest_of_rule}");

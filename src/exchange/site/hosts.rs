@@ -125,7 +125,7 @@ pub struct Site {
     pub policy: Policy,
     /// The properties of hosts.
     pub hosts: BTreeMap<HostName, HostInfo>,
-    /// The store revision since which etcd has authenticated all writers. `None` if authentication
+    /// The store revision at which etcd began to authenticate all writers. `None` if authentication
     /// is off.
     pub proved: Option<i64>,
 }
@@ -181,8 +181,8 @@ impl SiteRecords {
         serde_json::to_vec(&kept).ok()
     }
 
-    /// Decodes the copy on disk that [`Self::keep`] encoded. The result is empty if the copy cannot
-    /// be read.
+    /// Decodes the on-disk copy, as encoded by [`Self::keep`]. The result is empty if the copy
+    /// cannot be read.
     pub fn of_kept(bytes: &[u8]) -> Self {
         match serde_json::from_slice::<CachedSite>(bytes) {
             Ok(kept) if kept.v == VERSION => {

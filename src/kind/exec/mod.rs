@@ -37,8 +37,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// The values that replace the command's output until the command has run. The resource sends them,
-/// for example, while the guards prevent the command from running.
+/// The resource sends these values in place of the command's output until the command has run. For
+/// example, it sends them while the guards prevent the command from running.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,

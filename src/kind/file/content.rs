@@ -58,8 +58,8 @@ impl<'a> Material<'a> {
 
     /// The mode that the file gets from its sources if no mode is declared. A copy gets the
     /// permissions of its source. A new file made of fragments gets the permissions that all
-    /// fragments share. An existing file made of fragments keeps its mode, but each read permission
-    /// stays only if all fragments have it.
+    /// fragments share. An existing file made of fragments keeps its mode, except that it loses any
+    /// read permission that a fragment lacks.
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,

@@ -23,7 +23,8 @@ use crate::kind::atomic_write::unlinked;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
 
-/// The maximum number of attempts if other programs change the path during the run.
+/// The maximum number of attempts. A run tries again if another program changes the path in the
+/// meantime.
 const TRIES: usize = 3;
 
 /// The mode of missing parent directories that are created.
@@ -122,8 +123,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     })
 }
 
-/// Fails if the change would remove a path that another resource manages, because that resource
-/// would create it again.
+/// Fails if the change would remove a path that another resource manages. That resource would only
+/// create the path again.
 fn refuse_managed(
     path: &Path,
     name: &str,

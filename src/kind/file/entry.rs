@@ -214,9 +214,9 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Replaces this entry with a completely written file. The entry must not be a directory.
-    /// `room` is called immediately before the rename, to remove anything that would block it.
-    /// Unless `new` is set, the file inherits the extended attributes of the old file. The data is
-    /// not synced to disk, because `fsync` takes several times as long as the write.
+    /// `room` is called immediately before the rename, to remove anything that would block it. The
+    /// written file inherits the extended attributes of the old file, unless `new` is set. The data
+    /// is not synced to disk, because `fsync` takes several times as long as the write.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,
@@ -328,9 +328,10 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
     Ok((file, found))
 }
 
-/// Whether only root or the agent's user can write to a file with this owner and mode. Only then
-/// may the agent ignore the inotify event that it causes by renaming the file into place.
-/// Otherwise, it could miss a write that another user made just before the rename.
+/// Whether only root or the agent's user can write to a file with this owner and mode. The agent
+/// causes an inotify event when it renames the file into place. It may ignore that event only if
+/// this function returns true. If another user can write to the file, ignoring the event could hide
+/// a write made just before the rename.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
@@ -423,8 +424,8 @@ fn first_mode(rights: Rights, new: bool) -> Mode {
 /// Sets the final owner and mode of a file that was created with the mode `first`. The owner is set
 /// first, because changing it clears the set-id bits.
 fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<()> {
-    // Check the mode even if the file was created with it. The umask or the directory's default ACL
-    // may have removed some bits.
+    // Check the mode even if the final mode was requested when the file was created. The umask or
+    // the directory's default ACL may have removed some bits.
     let asked = ids == Ids::default() && mode == Some(first.bits());
     if asked && file.metadata()?.mode() & MODE_MASK == first.bits() {
         return Ok(());
@@ -442,10 +443,10 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
-/// The default mode of a new file or directory, assuming a umask of 022. Returns `None` if no
-/// `chmod` is needed. Setting this mode cancels the effect of the agent's real umask. `first` is
-/// the mode that was requested at creation. A mode that comes from the directory's default ACL is
-/// left unchanged.
+/// The mode that a new file or directory would get with a umask of 022. The caller sets this mode
+/// to cancel the effect of the agent's real umask. Returns `None` if no `chmod` is needed. `first`
+/// is the mode that was requested at creation. A mode that comes from the directory's default ACL
+/// is left unchanged.
 fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {

@@ -80,7 +80,8 @@ impl Mirror<'_> {
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };
         if purge {
-            // Another resource would copy these files again after each purge.
+            // Spare the files that another resource copies here. That resource would copy them
+            // again after each purge.
             terms.spared = managed_below(self.path, job.managed.copies());
         }
         let cannot = |error| failed(self.path, "access it", &error);
@@ -116,8 +117,8 @@ impl Mirror<'_> {
         Ok(tree::describe(&steps))
     }
 
-    /// Rejects a source that overlaps the managed directory: the copy would grow forever, or a
-    /// purge would remove the source. Also rejects an empty source with `purge`.
+    /// Rejects a source that overlaps the managed directory. With such a source, the copy would
+    /// grow forever, or a purge would remove the source. Also rejects an empty source with `purge`.
     fn refuse(&self) -> Result<(), Trouble> {
         let Some(source) = &self.source else { return Ok(()) };
         let shown = source.path.display();

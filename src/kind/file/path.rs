@@ -1,4 +1,5 @@
-//! Computes paths of files as text, without access to the file system, as mgmt does.
+//! Computes file paths the same way as mgmt. The functions work only on text and do not access the
+//! file system.
 
 use std::path::PathBuf;
 

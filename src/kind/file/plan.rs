@@ -11,8 +11,8 @@ use thiserror::Error;
 use super::super::str_field;
 use crate::spec::Fields;
 
-/// The bits that `mode` is compared with: permissions, set-user-id, set-group-id and sticky, but
-/// never the file type.
+/// The bits that count when a file's mode is compared with `mode`: permissions, set-user-id,
+/// set-group-id and sticky. The file type bits never count.
 pub(super) const MODE_MASK: u32 = 0o7777;
 
 /// Set-user-id and set-group-id, which the kernel clears when the owner changes.
@@ -46,8 +46,8 @@ pub(super) enum Body {
     Fragments(Vec<Fragment>),
     /// A link with this target. The target is not normalized.
     Link(PathBuf),
-    /// A directory with the content of the source, if there is one. With `purge`, all other entries
-    /// are removed.
+    /// A directory. If `source` is set, the directory gets the content of the source. With `purge`,
+    /// all other entries are removed.
     Tree { source: Option<PathBuf>, purge: bool },
 }
 
@@ -361,7 +361,8 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// The steps that correct the owner and then the mode, where they differ from the wanted values.
+/// The steps that correct the owner and then the mode. A value that is already correct gets no
+/// step.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

@@ -64,8 +64,8 @@ impl Root {
     }
 
     /// Removes a directory with all its content. If anything below it is a mount point, removes
-    /// nothing. To limit memory use, only the listings of the directory being visited and its
-    /// parents are kept.
+    /// nothing. To limit memory use, this function keeps directory listings only for the current
+    /// directory and its parents.
     pub(in crate::kind) fn remove_tree(
         &mut self,
         path: &Path,
@@ -248,8 +248,8 @@ mod tests {
         assert!(!dir.path().join("d").exists());
     }
 
-    /// The test below runs itself again with a bind mount. This environment variable gives the
-    /// child process the directory that contains the mount.
+    /// The test below runs itself again with a bind mount. This environment variable tells the
+    /// child process which directory contains the mount.
     const BOUND: &str = "QUORATE_TEST_BOUND";
 
     /// This test needs the permission to mount. It mounts in a separate namespace.

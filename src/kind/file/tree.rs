@@ -69,7 +69,7 @@ pub(super) struct Terms {
     pub(super) ids: Ids,
     /// The paths that other resources manage.
     pub(super) others: BTreeSet<PathBuf>,
-    /// The paths that a purge must not remove, with all their content.
+    /// The paths that a purge must not remove. Everything below them is protected, too.
     pub(super) spared: BTreeSet<PathBuf>,
 }
 
@@ -269,7 +269,7 @@ fn purge(
         {
             continue;
         }
-        // Skip this entry if the plan replaces one of its parent directories, because that step
+        // Skip this entry if one of its parent directories will be replaced. Replacing the parent
         // already removes the entry.
         if replaced(there, wants, path) {
             continue;

@@ -20,7 +20,7 @@ const PROGRAM: &str = "quorate";
 /// The syslog facility `daemon`.
 const FACILITY: u8 = 3;
 
-/// Sends one datagram. `what` is the start of the error message if nobody listens on the socket.
+/// Sends one datagram. If nobody listens on the socket, the error message starts with `what`.
 pub(super) fn send(socket: &Path, bytes: &[u8], what: &str) -> Result<(), String> {
     let to = || {
         let from = UnixDatagram::unbound()?;

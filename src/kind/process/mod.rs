@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) mod identity;
 
-/// The number of output bytes that an error shows. The error shows the last lines, where most
-/// commands report errors.
+/// How many bytes of output an error message shows. The message shows the last lines, because most
+/// commands report their errors there.
 const OUTPUT_TAIL: usize = 2048;
 
 /// The longest command that messages show in full, in characters.
@@ -142,7 +142,8 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// Builds the result for a process whose output the caller has read itself.
+    /// Builds the result for a process. Use this if the caller has already read the output of the
+    /// process.
     pub(crate) fn of(status: ExitStatus, tail: &Tail) -> Self {
         let (code, signal) = (status.code(), status.signal());
         Ended { code, signal, tail: tail.text(), ..Ended::default() }
@@ -258,8 +259,8 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// This field must be dropped before `child`. Dropping it kills the group, which is safe only
-    /// until the child is reaped. After that, the kernel may reuse the group ID.
+    /// This field must be dropped before `child`. Dropping this field kills the group. Killing the
+    /// group is safe only until the child is reaped. After that, the kernel may reuse the group ID.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.

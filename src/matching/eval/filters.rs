@@ -24,8 +24,8 @@ pub(crate) struct Pipe {
 type Given<'g, 'v> = &'g [Option<Val<'v>>];
 type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
 
-/// All filters except `default`. The parser treats `default` separately, because it accepts
-/// undefined values.
+/// All filters except `default`. The parser treats `default` separately, because that filter
+/// accepts undefined values.
 pub(crate) static PIPES: [Pipe; 18] = [
     pipe("basename", &[], 0, |run, of, _| remade(run, of, basename)),
     pipe("dirname", &[], 0, |run, of, _| remade(run, of, dirname)),
@@ -105,8 +105,8 @@ fn slug(text: &str) -> String {
     }
 }
 
-/// Checks a relative path and marks it as safe, so that a path template may insert it despite its
-/// slashes.
+/// Checks a relative path and marks it as safe. A path template may insert a safe path even though
+/// it contains slashes.
 fn subpath<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
     let text = written(scalar(of)?);
     run.pay(text.len().saturating_mul(SLOW))?;

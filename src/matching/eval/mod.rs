@@ -4,7 +4,7 @@
 //! reads or creates. This cost is subtracted from the budget before the step runs. So no evaluation
 //! takes more than 64 MiB or 50 ms, whatever the template and the exports contain. Existing values
 //! are never copied. Expressions cannot compare or concatenate lists and maps, or build them from
-//! variables. A template therefore cannot make a value grow exponentially by nesting it in itself.
+//! variables. So a template cannot nest a value inside itself to make the value grow exponentially.
 
 mod filters;
 pub(crate) mod parse;

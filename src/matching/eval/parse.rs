@@ -2,8 +2,8 @@
 //! supports.
 //!
 //! minijinja's parser reads the text. The compiler rejects Jinja features that collect rules do not
-//! need. It also rejects unknown variables, and sources that are too long or could overflow the
-//! stack.
+//! need. It also rejects unknown variables. It rejects source text that is too long or could
+//! overflow the stack.
 
 use std::collections::BTreeMap;
 use std::fmt;

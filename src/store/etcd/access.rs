@@ -24,8 +24,8 @@ struct Inner {
     client: Option<Credentials>,
     host: Option<Credentials>,
     alias: Option<(String, String)>,
-    /// A cache of configured endpoints by URL, with their creation times. A host that waits for its
-    /// cluster reconnects often. Without the cache, it would spend more time on parsing
+    /// A cache of configured endpoints by URL, with their creation times. A host reconnects often
+    /// while it waits for its cluster. Without the cache, the host would spend more time on parsing
     /// certificates than on the failed connections.
     prepared: HashMap<String, (Endpoint, Instant)>,
 }
@@ -46,8 +46,8 @@ pub(crate) struct Exported {
 /// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
 /// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long an endpoint stays cached. A cached endpoint resumes its TLS sessions, which skips the
-/// check of the server's certificate. The limit forces a new check from time to time.
+/// How long an endpoint stays cached. A cached endpoint resumes its TLS sessions, and a resumed
+/// session does not check the server's certificate. The limit forces a new check from time to time.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -119,7 +119,7 @@ impl Access {
     }
 
     /// Opens a channel. `url` can also name a Unix socket (`unix://`), which needs no certificates.
-    /// With a password, this logs in to the server. Otherwise it sends nothing yet.
+    /// If a password is set, this function logs in to the server. Otherwise it sends nothing yet.
     ///
     /// # Errors
     /// The URL is invalid, the password is wrong, or there is no answer within `limit`.

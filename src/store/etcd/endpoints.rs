@@ -1,5 +1,5 @@
-//! Selects the etcd member that receives the requests, and keeps using it until it fails. Learners
-//! and members of other clusters are not used.
+//! Selects one etcd member to receive the requests. That member stays in use until it fails.
+//! Learners and members of other clusters are not used.
 //!
 //! The `etcd-client` library has no failover of its own. If one of three URLs is unreachable, a
 //! quarter of the library's calls fail.
@@ -64,9 +64,9 @@ impl Bound {
             .is_some_and(|header| self.owns(Some(&header)))
     }
 
-    /// Whether an answer comes from the expected cluster and member. The member matters because
-    /// another member may have taken over the URL, and could be a learner or have no leader.
-    /// Answers without a header are accepted.
+    /// Whether an answer comes from the expected cluster and member. The member is checked because
+    /// a different member may have taken over the URL. That member could be a learner or have no
+    /// leader. Answers without a header are accepted.
     pub fn owns(&self, header: Option<&ResponseHeader>) -> bool {
         let member = |h: &ResponseHeader| self.member.is_none_or(|member| member == h.member_id());
         header.is_none_or(|h| h.cluster_id() == self.cluster && member(h))
@@ -83,7 +83,7 @@ struct Inner {
     active: Option<Bound>,
     /// A URL that the first call uses directly, without searching for a working member.
     preferred: Option<String>,
-    /// When the search for a working member started, if it is still going on.
+    /// The start time of the current search for a working member. `None` if no search is going on.
     searching_since: Option<Instant>,
     serial: u64,
     /// The URL and cluster ID of the last answer from another cluster, for error messages.
@@ -231,14 +231,14 @@ impl Endpoints {
             }
             let changed = self.changed.notified();
             if let Some(chosen) = self.choose().await {
-                // Fetch the voters' URLs now, in case the only seed fails before the next regular
-                // update.
+                // Fetch the voters' URLs now. There may be only one seed, and it could fail before
+                // the next regular update.
                 self.update_voters(&chosen).await;
                 continue;
             }
             let since = *self.guard().searching_since.get_or_insert_with(Instant::now);
-            // No member answered. A member that comes back does not notify its clients, so search
-            // again after a delay, or as soon as the URLs change.
+            // No member answered. A member does not notify its clients when it comes back. So
+            // search again after a delay, or as soon as the URLs change.
             timeout(search_delay(since.elapsed()), changed).await.ok();
         }
     }

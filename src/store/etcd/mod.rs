@@ -42,16 +42,16 @@ const NO_LIMIT: i64 = 0;
 /// The target size of a page in bytes. The entry sizes on one page determine how many entries are
 /// requested for the next page.
 const PAGE_BYTES: usize = 2 << 20;
-/// How long a call may take before it fails. This is longer than an election, including the time to
-/// detect that the leader has failed.
+/// How long a call may take before it fails. This is longer than the time needed to detect a failed
+/// leader and elect a new one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a single attempt may take before another endpoint is tried. During an election, a
 /// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many attempts use [`ATTEMPT_TIMEOUT`]. Together they last as long as an election, so a call
-/// succeeds soon after a new leader is elected. After these attempts, the time limit doubles each
-/// time, in case the store works but is slow.
+/// succeeds soon after a new leader is elected. The time limit doubles for each further attempt,
+/// because the store may just be slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
 /// some pages of a range.
@@ -253,12 +253,12 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit, but cap it: one call can make many attempts if
-                        // they fail immediately.
+                        // Double the time limit, but cap it. If attempts fail immediately, one call
+                        // can double the limit many times.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
-                    // If only one endpoint is left and rejects connections, this keeps the loop
-                    // from spinning.
+                    // Without this delay, the loop would spin if the only remaining endpoint
+                    // rejects connections.
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
@@ -460,8 +460,8 @@ fn classify_status(code: i32, message: &str) -> Failure {
     }
 }
 
-/// Whether this error means that etcd's database is full. Old versions of etcd (up to 3.4.19 and
-/// 3.5.6) then reject all transactions, even those that only read (etcd-io/etcd#13429).
+/// Whether this error means that etcd's database is full. With a full database, old versions of
+/// etcd (up to 3.4.19 and 3.5.6) reject all transactions, even read-only ones (etcd-io/etcd#13429).
 fn is_database_full(error: &StoreError) -> bool {
     matches!(error, StoreError::Refused(why) if why.contains("database space exceeded"))
 }

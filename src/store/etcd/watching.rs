@@ -17,8 +17,8 @@ use crate::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 /// How long etcd may take to confirm a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without events, the watch sends a progress request to check that etcd still
-/// answers. etcd's progress responses are not forwarded to the reader, because up to etcd 3.4.24
-/// they can overtake events (etcd-io/etcd#15220).
+/// answers. The progress responses are not forwarded to the reader, because they can overtake
+/// events in etcd 3.4.24 and older (etcd-io/etcd#15220).
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens a watch and forwards its events to a bounded queue.
@@ -102,9 +102,9 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // The progress request got no answer. This need not be a failure: since 3.4.38, 3.5.22
-            // and 3.6.2, etcd ignores such requests for a watch that waits for the next revision.
-            // So keep the watch if the member answers a read.
+            // The progress request got no answer. This need not be a failure. Starting with
+            // versions 3.4.38, 3.5.22 and 3.6.2, etcd ignores a progress request if the watch is
+            // waiting for the next revision. So keep the watch if the member answers a read.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("the watch does not answer".into()),

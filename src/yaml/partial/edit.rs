@@ -66,8 +66,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // Build only the changed resources. The other resources need no check, because partial reading
-    // is used only after a version without errors and warnings.
+    // Build only the changed resources. The others need no check, because partial reading is used
+    // only if the previous text had no errors or warnings.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {
@@ -79,7 +79,7 @@ pub(crate) fn edit_with(
 }
 
 impl Edit {
-    /// Applies the edit to the program and to the positions where the text can be cut.
+    /// Applies the edit to the program, and updates the positions where the text can be cut.
     pub fn apply(self, program: &mut Program, seams: &mut Seams) {
         let Edit { resources, replaced, starts, values, shift, .. } = self;
         let (first, count) = (replaced.start, resources.len());

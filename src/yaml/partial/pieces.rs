@@ -2,10 +2,10 @@
 //!
 //! The places to cut are guessed from the indentation, and the parser confirms each cut. Before a
 //! piece is parsed, the parent keys of its first entry are prepended, and an empty entry is
-//! appended. A cut is valid if the empty entry ends up last in the expected list, at the same
-//! indentation. The parser then starts the next piece in the same state as in the whole text. After
-//! an invalid cut, an error or a warning, the caller must read the whole text. Mistakes are
-//! reported only when the whole text is read.
+//! appended. A cut is valid if the empty entry ends up last in the expected list, with that list's
+//! indentation. After a valid cut, the parser starts the next piece in the state that it would have
+//! there when reading the whole text. After an invalid cut, an error or a warning, the caller must
+//! read the whole text. Mistakes are reported only when the whole text is read.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

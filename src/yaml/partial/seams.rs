@@ -36,7 +36,7 @@ pub(crate) struct List {
 
 impl Seams {
     /// Finds the positions where the text can be cut. The result is valid only for a text without
-    /// errors and warnings, because only then is each list entry one resource.
+    /// errors and warnings. In any other text, a list entry might not correspond to one resource.
     pub(crate) fn of(text: &str, document: &Document) -> Seams {
         Seams::found(text, document).unwrap_or_default()
     }
@@ -91,8 +91,9 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
     }
 }
 
-/// The first byte of each entry's line, and the common indentation of the dashes. `None` if an
-/// entry does not directly follow a `- ` that starts its line, or if the dashes are not aligned.
+/// The first byte of each entry's line, and the common indentation of the dashes. `None` if the
+/// dashes are not aligned, or if an entry is preceded on its line by anything other than
+/// indentation and `- `.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {
@@ -117,7 +118,8 @@ pub(crate) fn indent(text: &str, place: Span) -> Option<usize> {
     before.bytes().all(|byte| byte == b' ').then_some(before.len())
 }
 
-/// The first byte of the line with this position, and the part of the line before the position.
+/// Finds the line that contains this position. Returns the line's first byte, and its text up to
+/// the position.
 fn line_before(text: &str, place: Span) -> Option<(usize, &str)> {
     let before = text.get(..place.start)?;
     let start = before.rfind('\n').map_or(0, |at| at + 1);

@@ -1,5 +1,5 @@
-//! Checks that need the whole file: duplicate names, edges to missing resources, cycles, and
-//! invalid fields, which each resource kind checks itself.
+//! The checks that need the whole file. They find duplicate names, edges to missing resources,
+//! cycles, and invalid fields. Each resource kind checks its own fields.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -60,7 +60,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
         names.check_end(&one.receive.from, one.from_span, sink);
     }
     let stated = graph::stated_edges(program);
-    // Skip the edge of a resource whose `recv` names itself. This mistake was already reported.
+    // If a resource names itself in `recv`, skip the resulting edge. This mistake was already
+    // reported.
     let edges: Vec<EdgeSpec> = stated
         .into_iter()
         .enumerate()
@@ -136,8 +137,8 @@ struct Names<'a> {
 }
 
 impl Names<'_> {
-    /// Reports an error if an edge names a resource that this host neither applies nor could
-    /// collect.
+    /// Checks a resource that an edge names. Reports an error unless this host applies the resource
+    /// or could collect it.
     fn check_end(&self, id: &ResourceId, span: Span, sink: &mut Findings) {
         if self.here.contains_key(id) || self.may_be_collected(id.kind()) {
             return;
@@ -156,8 +157,8 @@ impl Names<'_> {
         sink.add_with_hint(found, || self.meant(id));
     }
 
-    /// Reports each entry in a rule's `after`, `before` or `notify` that names a resource or rule
-    /// that can never exist.
+    /// Checks the entries in a rule's `after`, `before` and `notify`. Reports an entry if the named
+    /// resource or rule can never exist.
     fn check_references(&self, rule: &FullRule, sink: &mut Findings) {
         for reference in rule.after.iter().chain(&rule.before).chain(&rule.notify) {
             let known = match reference {
@@ -180,8 +181,8 @@ impl Names<'_> {
         self.rules.iter().any(|rule| rule.takes(kind))
     }
 
-    /// Suggests the resource that the user probably meant. It has a similar name, or the same name
-    /// and another kind.
+    /// Suggests the resource that the user probably meant. The suggested resource has a similar
+    /// name, or it has the same name but another kind.
     fn meant(&self, id: &ResourceId) -> Option<String> {
         let known: BTreeSet<&ResourceId> = self.here.keys().copied().collect();
         let same_kind = known.iter().filter(|other| other.kind() == id.kind());

@@ -36,7 +36,7 @@ pub(super) fn read(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Prog
     program
 }
 
-/// The content of a file before the checks that need the whole file.
+/// The content of a file that was read but not yet checked as a whole.
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) program: Program,

@@ -1,4 +1,4 @@
-//! Finds resources that manage the same object, such as a file, with different settings. Such
+//! Finds resources that manage the same object (such as a file) but have different settings. Such
 //! resources would revert each other's changes forever. Resources with `hosts` are not compared.
 
 use std::collections::HashMap;

@@ -54,7 +54,7 @@ pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "ex
 /// Keys that some versions of mgmt accepted as meta parameters, because of a bug in their decoder.
 const ACCIDENTAL_META: [&str; 4] = ["base", "edgeable", "groupable", "reversible"];
 
-/// Reads one item of a kind's list and adds it to `specs` if it has a name.
+/// Reads one item of a kind's list. If the item has a name, adds the item to `specs`.
 pub(crate) fn read(
     kinds: &[&Kind],
     kind: &Kind,
@@ -178,7 +178,7 @@ impl Draft {
         }
     }
 
-    /// Reports a resource whose `recv` names itself, or an exported resource that has `recv`.
+    /// Reports a resource that names itself in `recv`, or an exported resource that has `recv`.
     fn check_receives(&self, id: &ResourceId, export: Option<&Export>, sink: &mut Findings) {
         for one in self.receives.values() {
             if one.receive.from == *id {
@@ -271,7 +271,7 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     meant_name
 }
 
-/// Says what to write instead of a key that Puppet has and quorate lacks.
+/// Suggests a replacement for a Puppet key that does not exist in quorate.
 fn help_for_puppet_key(kind: &Kind, key: &str) -> Option<String> {
     let ours = match key {
         "require" | "before" | "notify" | "subscribe" => {

@@ -64,7 +64,8 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
     rules
 }
 
-/// Reports full rules that never get an export, because an earlier rule selects all their exports.
+/// Reports each full rule that can never get an export: an earlier rule already collects every
+/// export that it selects.
 fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };

@@ -121,7 +121,7 @@ fn globs(name: &str, value: &Node, sink: &mut Findings) -> Option<Vec<String>> {
     Some(texts)
 }
 
-/// The text of a policy with these rules, one per line.
+/// Formats these rules as a policy, with one rule per line.
 pub fn policy_text(rules: &[PolicyRule]) -> String {
     let rule = |rule: &PolicyRule| {
         let mut about = serde_json::Map::new();

@@ -437,8 +437,8 @@ impl<'a> Reader<'a> {
         Some(Wait { quiet, max })
     }
 
-    /// Checks that need the whole rule: keys that exclude each other, and the `allow` entries that
-    /// the rule's kinds need.
+    /// Checks the rule as a whole. Looks for keys that exclude each other, and for the `allow`
+    /// entries that the rule's kinds need.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

@@ -1,5 +1,5 @@
-//! Reads fields that a rule or an export sets. The values have the types of the kind's fields, and
-//! text values are templates.
+//! Reads fields that a rule or an export sets. Each value has the type that the kind defines for
+//! the field. Text values are templates.
 
 use std::collections::BTreeMap;
 

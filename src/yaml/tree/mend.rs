@@ -50,7 +50,7 @@ pub(crate) fn mend(text: &str) -> Option<Mended> {
 /// The length of the escape sequence that replaces a surrogate pair, in characters.
 const PAIR: usize = 10;
 
-/// The character that a surrogate pair at the start of the text stands for, and the length of the
+/// Decodes a surrogate pair at the start of the text. Returns the character and the length of the
 /// pair.
 fn halves(text: &str) -> Option<(char, usize)> {
     let half = |text: &str| {

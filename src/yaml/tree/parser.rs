@@ -120,8 +120,8 @@ struct Stop;
 struct Builder<'a> {
     sink: &'a mut Findings,
     open: Vec<Open>,
-    /// The value of each anchor. `None` while the value is still being parsed. This detects an
-    /// alias inside its own anchor, which would expand forever.
+    /// The value of each anchor. `None` while the value is still being parsed. An alias that finds
+    /// `None` is inside its own anchor, and would expand forever.
     anchors: HashMap<usize, Option<Rc<Node>>>,
     keys: Keys,
     root: Option<Rc<Node>>,
@@ -388,8 +388,8 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Whether the event has no anchor, alias or tag, which could connect it with other parts of the
-/// text.
+/// Whether the event has no anchor, alias or tag. Any of these could connect the event with other
+/// parts of the text.
 fn is_plain(event: &Event<'_>) -> bool {
     match event {
         Event::Alias(_) => false,

@@ -3,10 +3,10 @@
 //!
 //! Each line is an entry of a map or an item of a list. Its value is a word, a quoted text on the
 //! same line, or a map of words in braces. There are no comments, no empty lines and only ASCII
-//! characters. Most generated files look like this. The YAML parser needs about 150 CPU
-//! instructions for each byte, which would take most of the agent's startup time. The YAML parser
-//! still reads all other texts, including those with mistakes. Both parsers return the same tree
-//! with the same positions. A test compares them.
+//! characters. Most generated files look like this. Reading them with the YAML parser would take
+//! most of the agent's startup time, at about 150 CPU instructions per byte. The YAML parser still
+//! reads all other texts, including those with mistakes. Both parsers return the same tree with the
+//! same positions. A test compares them.
 
 use std::borrow::Cow;
 
@@ -36,7 +36,7 @@ pub(crate) fn read(text: &str, taker: &mut impl Taker) -> Option<()> {
     lines.end()
 }
 
-/// A line, the position of its first byte, and its number, starting at 1.
+/// A line, the position of its first byte, and its line number. Line numbers start at 1.
 #[derive(Clone, Copy)]
 struct Line<'a> {
     text: &'a str,

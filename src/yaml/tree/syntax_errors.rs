@@ -3,7 +3,7 @@
 
 use crate::diag::{Diagnostic, Span};
 
-/// The name of a character that looks like a space or is invisible, but is not white space in YAML.
+/// The name of an invisible or space-like character that YAML does not treat as white space.
 pub(crate) fn invisible(c: char) -> Option<&'static str> {
     Some(match c {
         '\u{a0}' => "a no-break space",
@@ -93,7 +93,7 @@ impl Line<'_> {
         Span { start: self.start + from, end: self.start + to, line: self.number, column }
     }
 
-    /// The key of the line with its byte position, and the text after its colon.
+    /// Returns the key's byte position, the key, and the text after the colon.
     fn entry(&self) -> Option<(usize, &str, &str)> {
         let indent = self.text.len() - self.text.trim_start_matches([' ', '-']).len();
         let rest = &self.text[indent..];
@@ -127,7 +127,7 @@ fn spaces(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
     None
 }
 
-/// Finds a value that contains a character with a special meaning in YAML, and needs quotes.
+/// Finds a value that needs quotes because it contains a character with a special meaning in YAML.
 fn quotes(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     const ABOUT: [&str; 4] = ["unexpected character", "anchor", "mapping values", "alias"];
     if !ABOUT.iter().any(|word| info.contains(word)) {

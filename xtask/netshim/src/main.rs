@@ -1,7 +1,7 @@
 //! `netshim TABLE CHAIN MS JITTER SECONDS` delays all packets in a chain of the packet filter by
 //! `MS` milliseconds, plus or minus `JITTER`. It ends after `SECONDS`, or never if `SECONDS` is 0.
-//! `cargo xtask cluster delay` runs it in the network namespace of a node if the kernel has no
-//! `netem`.
+//! If the kernel has no `netem`, `cargo xtask cluster delay` runs this program in the network
+//! namespace of a node.
 //!
 //! The packets stay in a kernel queue of limited size, and this program handles only their IDs.
 //! When the program ends for any reason, packets pass without delay. The program prints `ready`
@@ -156,8 +156,8 @@ fn receive(socket: &OwnedFd) -> Result<Vec<KernelMessage>, Errno> {
     let mut bytes = [0; 8192];
     match net::recv(socket, &mut bytes[..], RecvFlags::empty()) {
         Ok((length, _)) => Ok(netlink::read(&bytes[..length])),
-        // `NOBUFS` means that the receive buffer overflowed. The kernel has let the packets that
-        // did not fit pass without delay.
+        // `NOBUFS` means that the receive buffer overflowed. Some packets did not fit, and the
+        // kernel has passed them on without delay.
         Err(Errno::AGAIN | Errno::INTR | Errno::NOBUFS) => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }

@@ -84,8 +84,8 @@ pub(crate) fn bind() -> Vec<u8> {
 }
 
 /// Encodes a rule that sends all packets of a chain to the queue. If no program reads the queue,
-/// the packets pass. The rule uses the older `NFQUEUE` target, because more kernels support it than
-/// the `queue` expression of nftables.
+/// the packets pass. The rule uses the older `NFQUEUE` target, because fewer kernels support the
+/// `queue` expression of nftables.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
     // The queue number, the number of queues (1) and NFQ_FLAG_BYPASS, padded to eight bytes.
     let about = [QUEUE, 1, 1, 0].map(u16::to_ne_bytes).concat();

@@ -1,5 +1,5 @@
-//! `cargo xtask bench`: measures the built agent. The same run also measures a baseline, the best
-//! result that is possible on this machine.
+//! `cargo xtask bench`: measures the built agent. The same run also measures a baseline, which is
+//! the best possible result on this machine.
 //!
 //! The exit code reports only whether all work was done. Slow results do not make the command fail.
 

@@ -1,6 +1,6 @@
-//! Runs graphs whose steps only sleep, and measures by how much the run time exceeds the critical
-//! path. The graphs are shaped like the chains, diamonds and fans in mgmt's timing examples, but
-//! their steps sleep for less time.
+//! Runs graphs whose steps do nothing but sleep. Measures how much longer each run takes than the
+//! graph's critical path. The graphs are shaped like the chains, diamonds and fans in mgmt's timing
+//! examples, but their steps sleep for less time.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 
 use super::table::Spread;
 
-/// The unit of sleep time. A step that sleeps ten seconds in mgmt's examples sleeps this long here.
+/// The unit of sleep time. This duration replaces a ten-second sleep in mgmt's examples.
 const TEN: Duration = Duration::from_millis(500);
 /// The goal: a graph takes at most this much longer than its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);

@@ -1,6 +1,6 @@
 //! Implements `book build`, `book serve` and `book preprocess`. mdBook is compiled only with the
-//! feature `book`. Without that feature, this program asks cargo to build a copy of itself with the
-//! feature.
+//! feature `book`. If this program was built without that feature, it runs cargo to build a copy
+//! that has the feature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,8 +16,8 @@ use crate::paths::{self, Exit};
 /// The options of `cargo xtask book build`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Build {
-    /// Require that the whole book has passed `book verify` on this commit, without uncommitted
-    /// changes
+    /// Require that the whole book has passed `book verify` on this commit, and that there are no
+    /// uncommitted changes
     #[arg(long)]
     require_provenance: bool,
     /// Write the pages to this directory [default: target/book/html; with --book, a directory under
@@ -96,10 +96,10 @@ fn replaceable(out: &Path) -> bool {
     empty || (has(".nojekyll") && has("toc.html") && !has(".git"))
 }
 
-/// Runs the same subcommand in a build of this program that includes mdBook.
+/// Builds this program with mdBook included, and runs the same subcommand in that build.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
-    // Build with `--workspace`, as all other builds do. Cargo then selects the same features for
-    // each library and does not compile it again.
+    // Build with `--workspace`, as all other builds do. Cargo then selects the same library
+    // features as in those builds, and does not recompile the libraries.
     let mut cargo = paths::cargo();
     cargo.args(["build", "--quiet", "--workspace", "--bin", "xtask", "--features", "xtask/book"]);
     cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
@@ -147,7 +147,7 @@ fn unlike_record(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     Ok(wrong)
 }
 
-/// Finds dead links and requests to other machines in built pages.
+/// Searches the built pages for dead links and for requests to other machines.
 fn check(out: &Path) -> anyhow::Result<Vec<String>> {
     let files = files(out)?;
     let mut pages = BTreeMap::new();

@@ -28,13 +28,14 @@ pub(crate) struct Library {
     work: PathBuf,
 }
 
-/// Files that chapters show, by their paths from the root.
+/// The files shown in chapters, keyed by their path from the root.
 pub(crate) type Files = BTreeMap<String, FileRecord>;
 
 /// A chapter with the page that shows it.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
-    /// Path below the book's `src`. For an example, the path of its README from the root.
+    /// Path below the book's `src`. If the page is an example, this is the path of its README from
+    /// the root.
     pub(crate) path: String,
     /// The chapter on this page.
     pub(crate) chapter: Chapter,
@@ -102,7 +103,7 @@ impl Library {
         text.replace("cargo xtask book", &format!("cargo xtask book --book {folder}"))
     }
 
-    /// Formats a difference for the terminal, and adds `--book` to its suggested command if needed.
+    /// Formats a difference for the terminal, and adds `--book` to the suggested command if needed.
     pub(crate) fn report(&self, drift: &Drift) -> String {
         Drift { next: self.hint(&drift.next), ..drift.clone() }.report()
     }
@@ -290,8 +291,8 @@ fn head(root: &Path) -> Option<String> {
     found.map(str::to_owned)
 }
 
-/// The name of a page, from its path below `src`. If the page starts by including an example's
-/// README, it gets the example's name. The page and the example then share one record.
+/// The name of a page, from its path below `src`. A page that starts by including an example's
+/// README is named after that example. The page and the example then share one record.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches. This also updates the text that pages
-        /// show in place of the wildcard `[..]`
+        /// Record all output again, even if it still matches. This also updates the text that
+        /// replaces the wildcard `[..]` on the pages
         #[arg(long)]
         fresh: bool,
     },

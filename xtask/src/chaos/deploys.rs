@@ -1,6 +1,6 @@
 //! Creates the directories to deploy during faults, and checks the results of the deploys. Each
-//! deploy leaves a file on every host that applies it. The file shows whether a host applied only a
-//! part of a deploy, or a deploy for another host.
+//! deploy leaves a file on every host that applies it. The file reveals whether a host applied an
+//! incomplete deploy, or applied a deploy that was meant for another host.
 
 use std::fs;
 

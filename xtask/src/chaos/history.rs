@@ -1,4 +1,4 @@
-//! Checks the answers that clients received against the data in the store.
+//! Compares the data in the store with the answers that clients received.
 //!
 //! Every acknowledged write must still be in the store at the end. No two clients may have
 //! incremented the shared counter to the same number. Once a client has received a response, no
@@ -17,14 +17,14 @@ use serde_json::{Value, json};
 pub(super) enum Act {
     /// Create a key from the writer's ID and its next sequence number.
     Put { writer: u8, number: u64 },
-    /// Increment the counter to this number, if no other client has changed it.
+    /// Increment the counter to this number, unless another client has changed the counter.
     Swap { to: u64 },
     /// Read the counter with a linearizable read. `value` is the result.
     Read { value: u64 },
 }
 
-/// A request that received a response. Other requests are not recorded, because their outcome is
-/// unknown.
+/// A request that received a response. Unanswered requests are not recorded, because their outcome
+/// is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Op {
     /// When the client sent the request, in microseconds since the start.

@@ -1,6 +1,6 @@
 //! `cargo xtask chaos`: injects scheduled faults into real nodes while clients write and read. It
-//! then repairs the nodes and compares the responses that clients received with the data in the
-//! store.
+//! then repairs the nodes, and compares the data in the store with the responses that clients
+//! received.
 //!
 //! The faults are injected with `cargo xtask cluster`. A schedule is a timed list of faults,
 //! generated from a random seed. Each schedule runs on its own cluster and adds a line to a history
@@ -315,7 +315,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // With TLS, `up` also deploys a directory. That needs a healthy cluster, so `up` must wait.
+    // With TLS, `up` also deploys a directory. A deploy needs a healthy cluster, so `up` must wait
+    // for the cluster to recover.
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
@@ -369,8 +370,8 @@ async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Res
     Ok(wrong)
 }
 
-/// Runs each event at its scheduled time. Returns the attempted deploys and the network faults that
-/// this machine does not support.
+/// Runs each event at its scheduled time. Returns two lists: the attempted deploys, and the network
+/// faults that this machine does not support.
 ///
 /// Deploys and rollbacks run as background tasks in `requests`. Without a quorum they wait for the
 /// store, and this wait must not delay the next event.
@@ -411,8 +412,8 @@ async fn trouble(
     Ok((refused, attempts))
 }
 
-/// Runs a deploy or a rollback, and keeps the deployed directory until it has ended. The exit code
-/// is ignored, because the command fails without a quorum or a running node.
+/// Runs a deploy or a rollback, and keeps the deployed directory until the command has ended. The
+/// exit code is ignored, because the command fails if there is no quorum or no running node.
 async fn request(
     cluster: String,
     words: Vec<String>,
@@ -532,8 +533,8 @@ async fn must(cluster: &str, words: &[&str]) -> anyhow::Result<String> {
     if exit == 0 { Ok(text) } else { bail!("{}: exit {exit}: {text}", words.join(" ")) }
 }
 
-/// Retries a command until it succeeds or `within` has passed. For example, a node that has just
-/// started cannot create a join token yet.
+/// Retries a command until it succeeds or `within` has passed. Some failures are temporary: for
+/// example, a node that has just started cannot create a join token yet.
 async fn insist(
     cluster: &str,
     words: &[impl AsRef<str>],

@@ -1,4 +1,4 @@
-//! Identifies the build under test by the checked-out commit and the image of the nodes.
+//! Uses the checked-out commit and the nodes' image to identify the build under test.
 
 use std::process::Command;
 

@@ -159,8 +159,8 @@ pub(super) fn read(text: &str) -> Vec<Row> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// Returns the newest result of each requested schedule, sorted by seed. The second list holds the
-/// earlier, failed results of these schedules.
+/// Returns two lists. The first holds the newest result of each requested schedule, sorted by seed.
+/// The second holds the earlier, failed results of these schedules.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {

@@ -127,7 +127,7 @@ fn longest(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> String {
     format!("the longest took {}", took(most))
 }
 
-/// Counts the schedules in which the duration that `pick` selects is missing or too long.
+/// Counts the schedules for which `pick` returns no duration, or a duration that is too long.
 fn late(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> usize {
     let soon = |row: &Row| pick(row).is_some_and(|ms| Duration::from_millis(ms) <= CONVERGED);
     rows.iter().filter(|row| !soon(row)).count()

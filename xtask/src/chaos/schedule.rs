@@ -266,8 +266,8 @@ impl World {
             one(&up, Action::Stop);
             one(&up, Action::Pause);
             // Let a node leave only while no fault is active, because leaving needs the other
-            // nodes. No node leaves a cluster that may have a single voter: deleting that node
-            // could delete the only copy of the data.
+            // nodes. If the cluster may have only one voter, no node leaves. The leaving node could
+            // hold the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

@@ -122,10 +122,10 @@ pub(crate) enum Verb {
     },
     /// List clusters
     Ls,
-    /// Remove old images, and any clusters left behind by commands that were killed
+    /// Remove old images, and any clusters that were left behind when a command was killed
     Gc {
-        /// Minimum age for removing a cluster that may still be in use, for example from another
-        /// machine
+        /// If a cluster may still be in use (for example from another machine), remove it only if
+        /// it is at least this old
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -270,8 +270,8 @@ impl Up {
         Ok(())
     }
 
-    /// Builds the settings of the requested cluster from the arguments of `up`. `image` is the tag
-    /// of the nodes' image and the digest of its inputs.
+    /// Builds the settings of the requested cluster from the arguments of `up`. `image` is a pair:
+    /// the tag of the nodes' image, and the digest of the image's inputs.
     pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
         let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
         let example = self.described.as_ref().map(|example| example.agent);

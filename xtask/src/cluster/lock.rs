@@ -53,8 +53,8 @@ fn started(pid: u32) -> Option<u64> {
         return nix::sys::signal::kill(pid, None).is_ok().then_some(0);
     }
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The process name can contain anything, so read after its last parenthesis. The start time is
-    // the twentieth field from there.
+    // The process name is in parentheses and can contain any character, so start reading after the
+    // last `)`. The start time is the twentieth field from there.
     text.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
@@ -92,8 +92,8 @@ pub(crate) fn lock(cluster: &str) -> anyhow::Result<Lock> {
 }
 
 /// Waits for the lock that a process must hold while it chooses a cluster's subnet and ports. The
-/// ports are bound only when the nodes start, so without this lock two processes could choose the
-/// same free ports.
+/// chosen ports are not bound until the nodes start. Without this lock, two processes could
+/// therefore choose the same free ports.
 ///
 /// # Errors
 /// The lock file cannot be created.

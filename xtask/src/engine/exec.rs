@@ -1,4 +1,4 @@
-//! Runs a command in a container, and either captures its output or gives it a terminal.
+//! Runs a command in a container. Either the output is captured, or the command gets a terminal.
 
 use std::pin::Pin;
 
@@ -8,7 +8,8 @@ use tokio::io::AsyncWrite;
 
 use super::{Answer, Backend, Engine, EngineError};
 
-/// Maximum output of one command. Later output is dropped, so that `yes` cannot fill the memory.
+/// Maximum output of one command. Later output is dropped, so that a command such as `yes` cannot
+/// fill the memory.
 const OUTPUT_LIMIT: usize = 8 * 1024 * 1024;
 
 /// A command to run.
@@ -20,7 +21,7 @@ pub(crate) struct ExecRequest {
     pub(crate) env: Vec<String>,
 }
 
-/// A command that runs with a terminal of its own in a container.
+/// A command that runs in a container and has its own terminal.
 pub(crate) struct Terminal {
     /// The id of the command, for [`Engine::resize_terminal`] and [`Engine::ended_terminal`].
     pub(crate) exec: String,

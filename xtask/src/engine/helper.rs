@@ -1,5 +1,5 @@
 //! Helpers are short-lived containers that share the network namespace of a node. They have the
-//! capability to change the node's routes, which the node itself lacks.
+//! capability to change the node's routes. The node itself lacks this capability.
 
 use bollard::{models, query_parameters as query};
 use futures_util::StreamExt;
@@ -8,9 +8,9 @@ use super::{Answer, Backend, Engine, EngineError, Labels, Power};
 
 /// The capability to change routes.
 const RIGHT: &str = "NET_ADMIN";
-/// The capability to send raw packets, which `ping` needs to measure a fault.
+/// The capability to send raw packets. `ping` needs this capability to measure a fault.
 const PROBES: &str = "NET_RAW";
-/// Memory limit of a helper, which is a shell with a few small programs.
+/// Memory limit of a helper. A helper runs only a shell and a few small programs.
 const MEMORY: i64 = 32 << 20;
 
 /// A helper to run.
@@ -51,7 +51,8 @@ impl Engine {
         }
     }
 
-    /// Starts a helper like [`Engine::start_helper`] and returns the first line of its output.
+    /// Starts a helper as [`Engine::start_helper`] does, and returns the first line of the helper's
+    /// output.
     pub(crate) async fn hear_helper(&self, spec: &HelperSpec) -> Answer<String> {
         let id = self.start_helper(spec).await?;
         match self.logs(&id, true, 0).next().await {

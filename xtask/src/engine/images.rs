@@ -92,7 +92,8 @@ impl Engine {
     }
 
     /// Removes a tag. Removing the last tag also removes the image. Succeeds if the tag does not
-    /// exist. Returns `false` and keeps the image if any user's container uses it.
+    /// exist. If a container uses the image, keeps the image and returns `false`. This also applies
+    /// to the containers of other users.
     pub(crate) async fn remove_image(&self, tag: &str) -> Answer<bool> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

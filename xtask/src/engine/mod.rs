@@ -2,8 +2,8 @@
 //! same API with nodes that are plain processes.
 //!
 //! Only this module uses bollard. Errors are distinguished by status code, never by text. Requests
-//! use only fields that exist in API version 1.41. Because bollard 0.21 sends no API version, each
-//! engine assumes the newest version that it supports.
+//! use only fields that exist in API version 1.41. bollard 0.21 sends no API version, so each
+//! engine uses its own newest API version.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -225,7 +225,7 @@ pub(crate) struct NetworkSpec {
 pub(crate) struct ContainerSpec {
     /// The container's name.
     pub(crate) name: String,
-    /// The host name inside the container, which is also its alias in the network.
+    /// The host name inside the container. This name is also the container's alias in the network.
     pub(crate) host: String,
     /// Tag of the image.
     pub(crate) image: String,
@@ -235,9 +235,10 @@ pub(crate) struct ContainerSpec {
     pub(crate) network: String,
     /// The container's fixed address in the network.
     pub(crate) address: String,
-    /// A port of the container, and the port on the host's loopback address where it is published.
+    /// A container port and the host port that it is published on. The host port is on the loopback
+    /// address.
     pub(crate) publish: Option<(u16, u16)>,
-    /// The name of a volume, and the folder of the container where it is mounted.
+    /// The name of a volume, and its mount point in the container.
     pub(crate) state: Option<(String, String)>,
     /// The memory limit in bytes.
     pub(crate) memory: i64,
@@ -248,8 +249,8 @@ pub(crate) struct ContainerSpec {
 }
 
 impl Engine {
-    /// Connects to the same engine as the docker command and asks for its version. This first
-    /// request detects a missing or outdated engine before any work begins.
+    /// Connects to the engine that the docker command uses, and asks for the engine's version. This
+    /// first request detects a missing or outdated engine before any work begins.
     pub(crate) async fn connect() -> anyhow::Result<Engine> {
         let endpoint = Endpoint::current().map_err(|why| Exit::error(Exit::MISSING, why))?;
         let unreachable = |why: &str| Exit::error(Exit::MISSING, silent(&endpoint, why));

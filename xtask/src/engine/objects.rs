@@ -206,9 +206,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. The network may still list containers that
-    /// no longer exist, so this function disconnects them. If a container still uses the network,
-    /// the error names that container.
+    /// Removes a network. Succeeds if it does not exist. If the network still lists containers that
+    /// no longer exist, this function disconnects them. If a container still uses the network, the
+    /// error names that container.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -282,8 +282,8 @@ async fn removed(docker: &Docker, id: &str) {
     drop(ended);
 }
 
-/// Forcibly disconnects removed containers that a network still lists. Returns the names of the
-/// containers that remain connected.
+/// A network may still list containers that have been removed. This function disconnects them by
+/// force. Returns the names of the containers that remain connected.
 async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> {
     let seen = docker.inspect_network(network, None::<query::InspectNetworkOptions>).await;
     let ends = match seen.map_err(EngineError::from) {

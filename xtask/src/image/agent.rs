@@ -1,10 +1,10 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! By default, nodes run the debug build of the agent, because it reuses the toolkit's compiled
-//! libraries and so saves minutes of build time. They run the optimised agent instead if an
-//! up-to-date build of it exists. The commands `test`, `package` and `bench` build the optimised
-//! agent. This module runs cargo only if a source file has changed since the last build in this
-//! checkout. Cargo then decides what to rebuild.
+//! By default, nodes run the debug build of the agent. That build reuses the toolkit's compiled
+//! libraries, which saves minutes of build time. If an up-to-date optimised build exists, nodes run
+//! that build instead. The commands `test`, `package` and `bench` build the optimised agent. This
+//! module runs cargo only if a source file has changed since the last build in this checkout. Cargo
+//! then decides what to rebuild.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -81,7 +81,7 @@ pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     OPTIMISED.fresh().or_else(|| AGENT.fresh())
 }
 
-/// Builds the optimised agent, unless it is up to date. That takes 5 to 10 minutes.
+/// Builds the optimised agent, unless it is up to date. The build takes 5 to 10 minutes.
 ///
 /// # Errors
 /// The same as for [`build`].

@@ -1,8 +1,8 @@
 //! Packs layers into an archive that the engine can load.
 //!
-//! The archive is meant for `docker load`, because `docker import` would create a new image every
-//! time and leave the old one behind. Loading the same bytes results in the same image on Docker
-//! and on Podman.
+//! The archive is meant for `docker load`. The alternative, `docker import`, would create a new
+//! image every time and leave the old one behind. Loading the same bytes always produces the same
+//! image. This is true for both Docker and Podman.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -29,7 +29,7 @@ pub(crate) struct Built {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Builds the archive. The same content results in the same bytes.
+/// Builds the archive. The same content always produces the same bytes.
 ///
 /// # Errors
 /// A path does not fit into a tar archive.

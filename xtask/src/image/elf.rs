@@ -1,5 +1,5 @@
-//! Finds the libraries that a program needs by parsing its ELF file. It does not run the program or
-//! a loader, because the program may be built for another architecture.
+//! Parses a program's ELF file to find the libraries that the program needs. This module does not
+//! run the program or a loader, because the program may be built for another architecture.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ pub(crate) fn needs(path: &Path, bytes: &[u8], arch: &str) -> Result<Needs, Stri
         .ok_or_else(|| format!("{} is damaged; the nodes run Linux/{arch}.", path.display()))
 }
 
-/// Checks whether a program is for `arch`, from the first 64 bytes of its file.
+/// Uses the first 64 bytes of a program to check whether it is built for `arch`.
 ///
 /// # Errors
 /// The file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names the actual
@@ -76,8 +76,8 @@ pub(crate) fn c_library(program: &[u8]) -> Option<String> {
 pub(crate) fn cut(mut program: Vec<u8>) -> Vec<u8> {
     if let Some(end) = loaded(&program) {
         program.truncate(end);
-        // The section table was in the removed part, so clear its fields: `e_shoff`, then `e_shnum`
-        // and `e_shstrndx`.
+        // The section table was in the removed part, so clear the header fields that describe the
+        // table: `e_shoff`, then `e_shnum` and `e_shstrndx`.
         program[0x28..0x30].fill(0);
         program[0x3c..0x40].fill(0);
     }

@@ -23,7 +23,7 @@ const DEBIAN: &str = "/etc/apt/sources.list.d/debian.sources";
 ///
 /// # Errors
 /// This machine has no apt-get, or apt-get failed. The error contains the last line of apt-get's
-/// output and names the packages to install.
+/// output. It also says which packages to install.
 pub(crate) async fn programs() -> anyhow::Result<()> {
     let missing = |why: String| sources::missing_program("etcd", arch(), &why);
     unpack(&fetched(), &PACKAGES, None).await.map_err(missing)

@@ -30,8 +30,8 @@ const TEXTS: [(&str, &str); 6] = [
     ("etc/os-release", "ID=quorate-node\nNAME=\"quorate node\"\nPRETTY_NAME=\"quorate node\"\n"),
 ];
 
-/// Libraries that glibc before 2.34 loads at run time to resolve names. They are included if they
-/// exist.
+/// Before version 2.34, glibc loads these libraries at run time to resolve names. They are included
+/// if they exist.
 const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
 /// If glibc contains this version symbol, it resolves names without other libraries.
 const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
@@ -120,8 +120,8 @@ struct Libraries {
     arch: String,
     dynamic: bool,
     seen: BTreeSet<PathBuf>,
-    /// Maps each included file on this machine to its path in the image. A file with two names,
-    /// such as the loader, is included only once.
+    /// For each included file, maps its path on this machine to its path in the image. A file with
+    /// two names, such as the loader, is included only once.
     places: BTreeMap<PathBuf, PathBuf>,
     pending: Entries,
     inputs: Vec<PathBuf>,

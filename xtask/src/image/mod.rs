@@ -1,10 +1,10 @@
 //! `cargo xtask image`: builds the container image of the nodes. It uses files on this machine, and
 //! needs no registry or Dockerfile.
 //!
-//! The image has two layers. Their digest is called the image's key, and is used as its tag. The
-//! lower layer holds etcd, busybox and libraries, and the upper layer holds the agent. The inputs
-//! of the last build are recorded in the target folder, so checking an unchanged image costs only a
-//! few dozen `stat` calls.
+//! The image has two layers. The digest of both layers is called the image's key. The key also
+//! serves as the image's tag. The lower layer holds etcd, busybox and libraries, and the upper
+//! layer holds the agent. The inputs of the last build are recorded in the target folder, so
+//! checking an unchanged image costs only a few dozen `stat` calls.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -73,7 +73,7 @@ pub(crate) struct Prepared {
 pub(crate) struct Loaded {
     /// Size in bytes.
     pub(crate) size: i64,
-    /// Whether this run loaded the image because the engine did not have it yet.
+    /// Whether this run had to load the image. `false` if the engine already had it.
     pub(crate) fresh: bool,
 }
 
@@ -249,8 +249,9 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
         }
     };
     engine.load_image(archive).await?;
-    // Tag the image again, so that the engine records when it was tagged. `cluster gc` uses this
-    // timestamp to find old images, because all our images have the same creation time.
+    // Tag the image again, so that the engine records the time of tagging. `cluster gc` uses this
+    // timestamp to find old images. It cannot use the creation time, which is the same for all our
+    // images.
     engine.tag_image(&image.tag, NODE_IMAGE, &image.key).await?;
     let size = engine.image_size(&image.tag).await?.unwrap_or_default();
     Ok(Loaded { size, fresh: true })
@@ -282,8 +283,8 @@ pub(crate) fn engine_listens() -> bool {
     })
 }
 
-/// Lists the programs of an image for `doctor`. Each entry has the program's name, whether it is
-/// available, and its path or how to get it.
+/// Lists the programs of an image for `doctor`. Each entry names a program and says whether it is
+/// available. The entry also gives the program's path, or explains how to get the program.
 pub(crate) fn inventory(arch: &str) -> Vec<(&'static str, bool, String)> {
     let given = Given::from_environment();
     let found = sources::find(&given, arch).ok();

@@ -13,7 +13,8 @@ const KEPT: usize = 2;
 /// The names that quorate gives to images.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
-/// Tags of node images that no container uses, except the newest [`KEPT`] images.
+/// Tags of the node images that no container uses. The newest [`KEPT`] of these images are left
+/// out.
 ///
 /// # Errors
 /// The engine fails to list its images or containers.

@@ -89,7 +89,7 @@ pub(crate) fn fetched() -> PathBuf {
 /// Looks for the programs. Skips unusable ones in `PATH`.
 ///
 /// # Errors
-/// Nodes cannot run a program that the user named.
+/// The user named a program that nodes cannot run.
 pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
     let look = |named: &Option<PathBuf>, program: &str| -> anyhow::Result<Option<PathBuf>> {
         if let Some(path) = named {
@@ -109,8 +109,8 @@ pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
     })
 }
 
-/// Checks whether nodes can run this file as `program`. Reads only the start of etcd and etcdctl,
-/// because these files are large and every `cluster up` checks them.
+/// Checks whether nodes can run this file as `program`. For etcd and etcdctl, reads only the first
+/// bytes, because these files are large and every `cluster up` checks them.
 fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     use std::io::Read;
     let cannot = |e: std::io::Error| format!("{}: {e}", path.display());

@@ -16,9 +16,9 @@ pub(crate) struct Seen {
     path: PathBuf,
     length: u64,
     changed: u64,
-    /// When the system last changed the file's metadata (ctime). The ctime reveals that the file
-    /// was replaced even if its length and modification time are unchanged, as after `cp -p` or a
-    /// package upgrade.
+    /// When the system last changed the file's metadata (ctime). `cp -p` or a package upgrade can
+    /// replace a file without changing its length and modification time. The ctime still reveals
+    /// the replacement.
     touched: (i64, i64),
 }
 

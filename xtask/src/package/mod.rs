@@ -1,5 +1,5 @@
-//! `cargo xtask package`: creates a Debian package and a tarball with the agent, its service, shell
-//! completions, manual pages and an example.
+//! `cargo xtask package`: creates a Debian package and a tarball. They hold the agent, its service,
+//! shell completions, manual pages and an example.
 
 mod deb;
 mod files;

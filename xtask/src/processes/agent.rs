@@ -75,8 +75,8 @@ impl Agent {
         self.process.take().context("the agent is not running")?.stop()
     }
 
-    /// Asks the agent to stop without waiting for running resources to finish. Waits until the
-    /// agent has exited.
+    /// Asks the agent to stop at once, even if resources are still running. Waits until the agent
+    /// has exited.
     pub(crate) fn stop_now(&mut self) -> anyhow::Result<()> {
         self.process()?.signal(Signal::SIGTERM)?;
         thread::sleep(SIGNAL_GAP);

@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
-/// The key that [`Gateway::serves`] and [`Gateway::accepts_writes`] use.
+/// [`Gateway::serves`] and [`Gateway::accepts_writes`] use this key.
 const PROBE: &str = "key";
 /// How long a member may take to return its status or the member list.
 const DESCRIBES: Duration = Duration::from_secs(1);
@@ -181,7 +181,8 @@ trait Connection: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Connection for T {}
 
-/// A stream whose reads fail after a deadline, however slowly the data arrives.
+/// A stream with a deadline. After the deadline, every read fails, even if data is still trickling
+/// in.
 struct Timed<S> {
     stream: S,
     until: Option<Instant>,

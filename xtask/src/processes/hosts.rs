@@ -30,7 +30,7 @@ const NOT_READY: i32 = 6;
 pub(crate) struct Programs {
     /// The agent.
     pub(crate) agent: PathBuf,
-    /// The etcd that agents and the script run.
+    /// The etcd binary. Both the agents and the baseline script use it.
     pub(crate) etcd: PathBuf,
     /// The certificate files that all hosts share, or `None` without TLS.
     pub(crate) certificates: Option<Certificates>,
@@ -81,7 +81,8 @@ impl Host {
         self.folder.join("state")
     }
 
-    /// The path of a file in the host's folder, which is the working directory of its processes.
+    /// The path of a file in the host's folder. That folder is the working directory of the host's
+    /// processes.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }

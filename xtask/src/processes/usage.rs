@@ -1,4 +1,5 @@
-//! Reads the memory, processor time and open files of a process from the kernel.
+//! Asks the kernel how much memory and processor time a process uses, and how many files it has
+//! open.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -19,13 +19,13 @@ pub(super) struct Kind {
     /// Whether the tests mostly wait for clusters. If so, more tests run at once than there are
     /// processors.
     pub(super) waits: bool,
-    /// The lane, which determines the other tests that run in parallel with this kind.
+    /// The lane of this kind. It determines which other tests run at the same time.
     pub(super) lane: Lane,
     /// Whether property tests are counted in a separate row.
     pub(super) properties: bool,
     /// An environment variable and its value, which select a longer version of the tests.
     pub(super) more: Option<(&'static str, &'static str)>,
-    /// The Debian release whose etcd the tests use instead of the default one.
+    /// The tests use the etcd from this Debian release instead of the default etcd.
     pub(super) suite: Option<&'static str>,
 }
 
@@ -105,8 +105,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
             ..tests("containers", others.clone(), &[IN_PARALLEL, NEEDS_ENGINE, "--skip", MEASURE])
         },
         Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
-        // Retry failures, because a busy machine can delay a cluster. A test that passes when it is
-        // rerun alone counts as passed, but the table names it as retried.
+        // Retry failures, because a busy machine can delay a cluster. A failed test is rerun alone.
+        // If it then passes, it counts as passed, but the table names it as retried.
         xtask("examples", &["examples", "run", "--again"]),
         xtask("book", &["book", "verify", "--again"]),
     ]);
@@ -136,8 +136,8 @@ impl Runner {
         match self {
             // The slowest test takes about two minutes on a busy machine.
             Runner::Programs { .. } => Duration::from_mins(8),
-            // The toolkit prints its progress on standard error, so this limit applies to its whole
-            // run.
+            // The toolkit prints its progress on standard error, so its standard output stays
+            // silent. This limit therefore applies to the whole run.
             Runner::Xtask(_) => Duration::from_mins(45),
         }
     }

@@ -90,7 +90,8 @@ impl Progress {
         }
     }
 
-    /// The lines that the program would print if all tests without a result had failed.
+    /// Treats every test without a result as failed, and returns the lines that the program would
+    /// have printed.
     pub(super) fn missing_lines(&self) -> Vec<String> {
         let Some(announced) = self.announced else { return Vec::new() };
         let passed = self.finished.passed;

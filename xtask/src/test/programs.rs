@@ -1,7 +1,7 @@
 //! Finds and builds the test programs of the workspace.
 //!
 //! A single cargo call builds all packages. If only some packages were selected, cargo would choose
-//! other features for their common dependencies and compile them again.
+//! other features for the shared dependencies and compile those dependencies again.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
@@ -16,7 +16,7 @@ use crate::paths;
 /// A test program.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Program {
-    /// The directory of the program's package, which is also its working directory.
+    /// The directory of the program's package. The program runs in this directory.
     pub(super) folder: PathBuf,
     /// The kind of cargo target: `lib` or `bin` for unit tests, `test` for a program under
     /// `tests/`.

@@ -35,8 +35,8 @@ enum Event {
     Exit(std::io::Result<ExitStatus>),
 }
 
-/// Runs the program and passes each line of its output to `on_line`. Kills the program and its
-/// processes if it prints no line for `max_silence`.
+/// Runs the program and passes each line of its output to `on_line`. If the program stays silent
+/// for longer than `max_silence`, it is killed together with its processes.
 pub(super) fn run(
     command: &mut Command,
     max_silence: Duration,
@@ -51,7 +51,8 @@ pub(super) fn run(
     let outputs = [stdout.as_raw_fd(), std::io::stderr().as_raw_fd()];
     let outputs = outputs.iter().flat_map(|fd| target("self", *fd));
     let outputs: Vec<PathBuf> = outputs.filter(|output| output != "/dev/null").collect();
-    // The capacity is 0, so a program that prints faster than `on_line` reads has to wait.
+    // The capacity is 0, so the program has to wait whenever `on_line` cannot keep up with its
+    // output.
     let (lines, events) = mpsc::sync_channel(0);
     let exit = lines.clone();
     std::thread::spawn(move || {

@@ -31,8 +31,8 @@ impl Paths {
         self.all.contains(path.trim_end_matches('/'))
     }
 
-    /// Whether a word in backticks is a path: it starts with a name in the root folder and is not a
-    /// pattern.
+    /// Whether a word in backticks is a path. A path starts with the name of an entry in the root
+    /// folder, and is not a pattern.
     fn means_a_path(&self, word: &str) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
         if word.is_empty() || !word.chars().all(plain) {
@@ -51,7 +51,7 @@ impl Paths {
     }
 }
 
-/// Reports paths in backticks that do not exist, and broken relative links.
+/// Reports broken relative links, and backticked paths that do not exist.
 pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding> {
     let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut found = Vec::new();

@@ -84,7 +84,7 @@ fn quoted(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(Into::into).collect()
 }
 
-/// Parses a cell that lists the modules that may use a library: `` `graph`, xtask `tidy` `` becomes
+/// Parses a cell that lists which modules may use a library: `` `graph`, xtask `tidy` `` becomes
 /// `graph` and `xtask tidy`.
 fn owners_in(cell: &str) -> BTreeSet<String> {
     cell.split(',').map(|part| part.replace('`', "").trim().to_owned()).collect()
@@ -155,7 +155,7 @@ fn circle(rows: &Rows) -> Option<Vec<String>> {
     (!left.is_empty()).then(|| left.into_keys().cloned().collect())
 }
 
-/// Reports modules and libraries that a file uses but its row does not allow.
+/// Reports each use of a module or library that the file's row does not allow.
 pub(super) fn check_uses(tables: &Tables, source: &Source) -> Vec<Finding> {
     let (rows, prefix) = tables.rows_of(&source.path);
     let Some((name, row)) = tables.row_of(source) else { return Vec::new() };

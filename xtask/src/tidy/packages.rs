@@ -93,7 +93,8 @@ pub(super) fn check(metadata: &Metadata, permissions: &Permissions) -> Vec<Findi
     found
 }
 
-/// Whether permitted licences alone satisfy an SPDX expression. `AND` binds more tightly than `OR`.
+/// Whether an SPDX expression can be satisfied using only permitted licences. `AND` binds more
+/// tightly than `OR`.
 fn permitted(expression: &str, licences: &BTreeSet<String>) -> bool {
     let spaced = expression.replace('(', " ( ").replace(')', " ) ").replace('/', " OR ");
     let words: Vec<&str> = spaced.split_whitespace().collect();

@@ -1,5 +1,5 @@
-//! Parses a Rust file for the checks. Finds its test code, and the Rust paths (such as
-//! `crate::a::B`) that its non-test code uses.
+//! Parses a Rust file for the checks. Finds the file's test code. In the remaining code, it finds
+//! all Rust paths, such as `crate::a::B`.
 
 use std::ops::RangeInclusive;
 
@@ -107,7 +107,7 @@ pub(super) fn is_for_tests(attributes: &[syn::Attribute]) -> bool {
         })
 }
 
-/// The file that `#[path = "…"]` names.
+/// The file named in `#[path = "…"]`.
 fn named_path(attributes: &[syn::Attribute]) -> Option<String> {
     attributes.iter().find_map(|attribute| match &attribute.meta {
         syn::Meta::NameValue(pair) if pair.path.is_ident("path") => match &pair.value {

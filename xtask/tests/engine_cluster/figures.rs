@@ -1,5 +1,6 @@
 //! Time limits for the toolkit's own work. They are meant for an otherwise idle machine with two
-//! processors. Set `QUORATE_QUIET=1` on such a machine; without it, the limits are doubled.
+//! processors. Set `QUORATE_QUIET=1` on such a machine. Without this variable, the limits are
+//! doubled.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -93,8 +94,8 @@ fn engine_image_is_small_and_reproducible() {
     if !engine_there("figures of the image") {
         return;
     }
-    // Start a cluster first, so that the measurements exclude building the agent and finding the
-    // other programs.
+    // Start a cluster first. This builds the agent and finds the other programs, so the
+    // measurements do not include that work.
     let demo = Named::new("image");
     demo.expect(0, &["up", "--no-wait", "--nodes", "1"]);
     let (_, seen) =

@@ -16,7 +16,7 @@ const LINES: usize = 1000;
 const WRITE: &str =
     "i=0; while [ $i -lt 1000 ]; do i=$((i+1)); echo \"stamped $i\"; done >/proc/1/fd/1";
 
-/// The time stamp and the rest of a line, if this test wrote the line.
+/// Splits a line into its time stamp and the rest. `None` if this test did not write the line.
 fn stamp(line: &str) -> Option<(&str, &str)> {
     let (stamp, rest) = line.split_once(' ')?;
     rest.contains(" | stamped ").then_some((stamp, rest))

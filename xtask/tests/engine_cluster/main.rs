@@ -303,7 +303,8 @@ fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
         return;
     }
     let demo = Named::new("int");
-    // Build the image first, so that the interrupts below hit the creation of the cluster.
+    // Build the image first, so that the interrupts below arrive while the cluster is being
+    // created.
     demo.expect(0, &["up", "--no-wait"]);
     demo.expect(0, &["down"]);
     for delay in delays(rounds(10), 2500) {
@@ -392,8 +393,8 @@ fn engine_only_a_missing_node_is_created_again() {
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 204);
     let plan = demo.expect(0, &["up", "--plan"]);
     assert_eq!(plan.lines().count(), 1, "{plan}");
-    // Use `--no-wait`, because the cluster replaces the old etcd member of h2 only after it has
-    // declared that member dead.
+    // Use `--no-wait`, because the cluster must first declare h2's old etcd member dead before it
+    // replaces that member.
     demo.expect(0, &["up", "--no-wait"]);
     let after = ["h1", "h2", "h3"].map(started);
     assert_eq!((&after[0], &after[2]), (&before[0], &before[2]));

@@ -159,7 +159,7 @@ fn engine_failed_up_shows_the_last_lines_of_a_node() {
     assert_eq!(demo.left(), Vec::<String>::new());
 }
 
-/// Creates a folder with a copy of `/bin/{program}` that is named `nft`.
+/// Creates a folder and copies `/bin/{program}` into it under the name `nft`.
 fn instead_of_nft(program: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let nft = folder.path().join("nft");
@@ -209,12 +209,12 @@ fn engine_impossible_faults_change_nothing() {
         let output = command.env("PATH", path).output().unwrap();
         forget_new(&before.2);
         assert_eq!(output.status.code(), Some(7), "{output:?}");
-        // `ls` treats its arguments as file names. With some storage drivers, it reports a name as
-        // too long instead of missing, so accept that error too.
+        // `ls` treats its arguments as file names. With some storage drivers, it reports that a
+        // name is too long, not that the file is missing. Accept that error too.
         let other = "error: loss is not possible here: /usr/sbin/nft: cannot access ";
         let printed = said(&output);
-        // The first `delay` command in a checkout builds `netshim`, and prints a message about the
-        // build before the error.
+        // The first `delay` command in a checkout builds `netshim`. In that case, a message about
+        // the build comes before the error.
         let error = printed.find("error: ").map_or("", |at| &printed[at..]);
         if !(program == "ls" && error.starts_with(other)) {
             assert_eq!(error, format!("error: {wanted}\n"));

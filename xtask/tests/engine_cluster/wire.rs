@@ -1,7 +1,8 @@
 //! Checks the toolkit's requests to the container engine. A command with nothing to do must change
 //! nothing. All requests must work with the oldest supported engine.
 //!
-//! Every command of these tests uses this proxy, which rejects requests to a registry.
+//! All commands in these tests reach the engine through this module's proxy. The proxy rejects
+//! requests to a registry.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -77,8 +78,8 @@ const KNOWN: [&str; 55] = [
     "Mounts",
     "Aliases",
 ];
-/// Fields that hold a map whose keys the toolkit chooses, such as the labels. These keys are not
-/// API fields.
+/// Fields that hold a map, such as the labels. The toolkit chooses the keys of these maps, so the
+/// keys are not API fields.
 const NAMES_OF_OURS: [&str; 5] =
     ["Labels", "EndpointsConfig", "PortBindings", "ExposedPorts", "Config"];
 

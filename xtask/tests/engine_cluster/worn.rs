@@ -66,8 +66,8 @@ fn engine_a_bad_network_ends_by_itself() {
     assert!(start.elapsed() > Duration::from_secs(2), "it ended after {:?}", start.elapsed());
 }
 
-/// Returns the median round-trip time from h1 to `to` in milliseconds, and the output of `ping` and
-/// `nft list tables` on h1.
+/// Returns the median round-trip time in milliseconds from h1 to the node `to`. Also returns the
+/// output of `ping` and `nft list tables` on h1.
 fn trips(demo: &Named, to: &str) -> (f64, String) {
     let ping = format!("ping -c 21 -i 0.02 {}; nft list tables 2>/dev/null", address(demo, to));
     let text = meddle(demo, "h1", &ping);
@@ -108,7 +108,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // Interrupting a command that sets a longer delay restores the previous delay.
+    // If a command is interrupted while it sets a longer delay, the previous delay is restored.
     let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
     let begun = Instant::now();
     while !demo.expect(0, &["faults"]).contains("3000 ms") {

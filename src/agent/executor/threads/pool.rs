@@ -21,7 +21,7 @@ use super::relay::LoopPoll;
 /// other runs wait.
 const THREADS_MAX: usize = 16;
 
-/// If no job ends within this time while others wait, another thread starts.
+/// Another thread starts if jobs are waiting and no running job ends within this time.
 const STUCK: Duration = Duration::from_millis(100);
 
 /// While more jobs are waiting, results are reported in batches of this size. Reporting a batch
@@ -75,7 +75,7 @@ struct State<T, S> {
     threads: usize,
     /// Threads that run a job.
     working: usize,
-    /// Threads that report results. They look for a job afterwards.
+    /// How many threads are reporting results. They look for a job afterwards.
     reporting: usize,
     /// Threads that sleep until they are woken, or that have just been started.
     idle: usize,
@@ -145,7 +145,7 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Waits for results, and takes all that are available.
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
-        // A thread that polls the loop sends no notification, so check for results first.
+        // Check for results first. A thread sends no notification if it polls the loop itself.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -159,8 +159,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
         .await
     }
 
-    /// Takes a cancelled job out of the queue and runs it on this thread, so that it need not wait
-    /// behind jobs that hang. Does nothing if the job has started.
+    /// Takes a cancelled job out of the queue and runs it on this thread. This way, the job does
+    /// not wait behind hanging jobs. Does nothing if the job has started.
     pub(crate) fn run_now(&self, number: u64) {
         let mut state = self.shared.lock();
         let Ok(at) = state.waiting.binary_search_by_key(&number, |(number, _)| *number) else {
@@ -230,7 +230,7 @@ impl<T, S> Shared<T, S> {
 
 impl<T: Send + 'static, S> Shared<T, S> {
     /// Adds a thread for the waiting jobs. Does nothing if at least `usual` threads are busy and
-    /// another thread is already monitoring them for hangs.
+    /// are already being monitored for hangs.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;

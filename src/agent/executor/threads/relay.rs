@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 
 use crate::agent::log_buffer::BufferedLines;
 
-/// A future that any thread can poll. A thread does so after it has produced a result that the
-/// future waits for.
+/// A future that any thread can poll. When a thread has produced a result for the future, the
+/// thread polls the future itself.
 pub(crate) trait LoopPoll: Send + Sync {
     /// Polls the future. If another thread is polling it, asks that thread to poll once more.
     /// Returns quickly, since the future must not block.
@@ -39,12 +39,12 @@ struct Shared<T> {
     task: Mutex<Option<Waker>>,
     /// The result, or the panic that ended the future.
     end: Mutex<Option<Result<T, Box<dyn Any + Send>>>>,
-    /// The runtime that the future needs for timers on other threads.
+    /// The runtime. The future needs it for timers when another thread does the polling.
     runtime: Handle,
 }
 
 impl<T: Send + 'static> Relay<T> {
-    /// Creates the future. `make` gets a handle for polling it from other threads. Must be called
+    /// Creates the future. `make` gets a handle that lets other threads poll the future. Call `new`
     /// inside a runtime.
     pub(crate) fn new<F>(make: impl FnOnce(Weak<dyn LoopPoll>) -> F) -> Self
     where

@@ -51,8 +51,8 @@ impl Scene {
         timeout(PATIENCE, next).await.unwrap_or_else(|_| panic!("{id} was not reported"))
     }
 
-    /// Returns the IDs of all events up to now. To find the end, it writes a marker file and reads
-    /// until the marker's event arrives.
+    /// Returns the IDs of all events up to now. To find the last of these events, the function
+    /// writes a marker file and reads until the marker's event arrives.
     async fn drain(&mut self, marker: u64, name: &str) -> BTreeSet<u64> {
         fs::write(self.path(name), "marker").unwrap();
         let mut seen = BTreeSet::new();
@@ -156,7 +156,7 @@ async fn path_without_a_watch_is_polled() {
 #[tokio::test]
 async fn polled_path_is_reported_when_it_gets_a_watch() {
     let dir = tempfile::tempdir().unwrap();
-    // Allow just enough watches for one subdirectory of `dir` and all directories above it.
+    // Allow just enough watches for `dir`, its ancestors and one subdirectory.
     let room = 1 + dir.path().canonicalize().unwrap().ancestors().count();
     let (watcher, events) = FileWatcher::with_watches_max(room).unwrap();
     let mut scene = Scene { dir, watcher, events };

@@ -1,8 +1,9 @@
-//! Measures how long members and records have been in their present state. These times decide which
-//! voters are dead, and which learners are ready or have taken too long.
+//! Measures how long members and records have been in their present state. The controller uses
+//! these durations to decide whether a voter is dead, and whether a learner is ready or has taken
+//! too long.
 //!
-//! The times come from the monotonic clock of this host. Clocks of other hosts are never compared,
-//! so a new controller starts to measure from zero.
+//! The times come from the monotonic clock of this host. Times from other hosts are never used, so
+//! a new controller starts to measure from zero.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use crate::cluster::records::keys::VolunteerRecord;
 use crate::cluster::topology::records::{Records, Versioned};
 use crate::cluster::topology::{Member, Topology};
 
-/// The factor by which `dead_after` is multiplied if the agent of an unreachable voter still runs.
-/// This gives the agent time to restart its etcd.
+/// If a voter is unreachable but its agent still runs, `dead_after` is multiplied by this factor.
+/// The longer wait gives the agent time to restart its etcd.
 const WITH_AGENT: u32 = 10;
 /// How many probes in a row a voter must fail before it can count as dead.
 const MISSES: u32 = 3;
@@ -24,11 +25,11 @@ const MISSES: u32 = 3;
 const READY: Duration = Duration::from_secs(30);
 /// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// If a voter is unhealthy, a learner must stay ready for this long before it gets a vote. A
-/// controller that has just started skips this wait, which would otherwise delay each failover.
+/// If a voter is unhealthy, a learner must stay ready for this long before it gets a vote. A newly
+/// started controller skips this wait, because the wait would delay each failover.
 const STABLE: Duration = Duration::from_secs(10);
-/// How long to wait before removing a manually added voter, so that the operator has time to start
-/// it.
+/// How long to wait before removing a manually added voter. The wait gives the operator time to
+/// start the voter.
 const STRANGER: Duration = Duration::from_secs(60);
 
 /// This host's settings for membership decisions.
@@ -51,7 +52,8 @@ pub struct Clocks {
     misses: HashMap<u64, (u32, Duration)>,
     /// When each ready learner became ready.
     ready: HashMap<u64, Duration>,
-    /// When each learner last answered, or was first seen if it has never answered.
+    /// When each learner last answered. If a learner has never answered, this is when it was first
+    /// seen.
     silent: HashMap<u64, Duration>,
     /// The log position of each learner, and when the position last changed.
     progress: HashMap<u64, (u64, Duration)>,
@@ -108,8 +110,8 @@ impl Clocks {
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
         for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
-            // Ignore a host's offer to run etcd if the agent that made the offer has stopped, or
-            // was replaced by an agent with another instance ID.
+            // A host's offer to run etcd counts only while the agent that made it still runs. An
+            // agent with another instance ID does not count as the same agent.
             if agent.is_some_and(|agent| agent.instance == offer.record.instance) {
                 observation.spares.push(self.spare(seen, host, offer, now));
             }
@@ -147,7 +149,8 @@ impl Clocks {
         }
     }
 
-    /// Returns the time at which a voter counts as dead, if it has not answered since `since`.
+    /// Returns the time at which a voter will count as dead. The voter has not answered since the
+    /// time `since`.
     fn dies_at(&mut self, seen: &Topology, host: &str, since: Duration, now: Duration) -> Duration {
         if seen.agent(host).is_some() {
             return since + self.settings.dead_after * WITH_AGENT;
@@ -185,8 +188,8 @@ impl Clocks {
         Learner { id, host, zone, ready, stable, lost }
     }
 
-    /// Returns the reason to remove a learner that takes too long to become ready, or `None` if the
-    /// learner is still in time.
+    /// If a learner takes too long to become ready, returns the reason for removing it. Returns
+    /// `None` if the learner still has time.
     fn overdue(&mut self, member: &Member, ready: bool, now: Duration) -> Option<RemovalReason> {
         let id = member.id;
         let status = member.status.as_ref().filter(|p| p.member == id && p.leader != 0);
@@ -271,8 +274,8 @@ fn is_older(seen: &Topology, host: &str) -> bool {
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host's agent has another instance ID than the agent that started this member. If so,
-/// the member's state directory is lost.
+/// Whether the host's current agent and the agent that started this member have different instance
+/// IDs. If so, the member's state directory is lost.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));

@@ -1,4 +1,4 @@
-//! Tests when the controller counts members as dead, overdue or ready, using simulated time.
+//! Uses simulated time to test when the controller counts a member as dead, overdue or ready.
 
 use super::*;
 use crate::cluster::records::keys::{

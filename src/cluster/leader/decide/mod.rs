@@ -33,9 +33,9 @@ pub struct Voter {
     pub dead: bool,
     /// The voter has asked to leave.
     pub leaving: bool,
-    /// The voter was added manually, for example with `etcdctl`. An agent that joins gets a
-    /// nomination record, and generates its member name. A voter counts as manually added if it
-    /// lacks both for a whole minute.
+    /// The voter was added manually, for example with `etcdctl`. A member that joins through an
+    /// agent has a nomination record and a generated name. A voter counts as manually added if it
+    /// has neither for a whole minute.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,
@@ -80,8 +80,8 @@ pub enum RemovalReason {
 }
 
 impl RemovalReason {
-    /// Describes the reason for people. Do not reword the texts of [`Self::FAILURES`]: they are
-    /// stored with a change, and controllers of other versions compare them.
+    /// Returns the reason as human-readable text. Do not reword the texts of [`Self::FAILURES`]:
+    /// they are stored with a change, and controllers of other versions compare them.
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
@@ -271,7 +271,8 @@ impl DecisionInput {
         self.votes().promoted().has_quorum()
     }
 
-    /// Returns the cluster after this learner has become a voter, if nothing else changes.
+    /// Predicts the state of the cluster after this learner has become a voter. Assumes that
+    /// nothing else changes.
     pub fn promoted(&self, id: u64) -> DecisionInput {
         let mut after = self.clone();
         let (given, rest) = after.learners.into_iter().partition(|learner| learner.id == id);

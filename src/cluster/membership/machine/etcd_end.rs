@@ -153,8 +153,8 @@ impl Membership {
             AfterExit::Rejoin(REMOVED) => {
                 (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
             }
-            // Ask for the removal of this member, so that other hosts can join without waiting for
-            // this join to time out.
+            // Ask for the removal of this member. Otherwise no other host could join until this
+            // host's attempt has timed out.
             AfterExit::Rejoin(FAILED) => {
                 (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
             }

@@ -15,7 +15,8 @@ use crate::cluster::topology::status::Role;
 /// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
 /// How long the first member may take to become the leader. The limit matters if etcd was killed
-/// before it wrote its first entries: its log then lists no voters, so no election can succeed.
+/// before it wrote its first entries. In that case, the log contains no voters, so no election can
+/// succeed.
 const FOUND: Duration = Duration::from_secs(15);
 /// The time limit for correcting this host's URLs in the member list before etcd starts.
 const READDRESS: Duration = Duration::from_secs(2);
@@ -24,13 +25,13 @@ pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. A person may solve the problem meanwhile.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The first restart delay after a failure that needs an operator, and how many times the delay
-/// doubles. The agent still retries, because disk space may be freed or the other members may
+/// The restart delay after a failure that needs an operator: its initial value, and how many times
+/// it doubles. The agent still retries, because disk space may be freed or the other members may
 /// regain a quorum. The delay becomes long enough for the controller to replace a member that keeps
 /// failing.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
-/// How many seconds a host waits after a failed join before it can be nominated again: the first
-/// and the longest pause.
+/// After a failed join, a host must wait before it can be nominated again. These are the first and
+/// the longest pause, in seconds.
 const REST: (u64, u64) = (5, 300);
 
 /// Reasons for discarding a member. They appear in the names of data archives and in leave
@@ -150,8 +151,8 @@ impl Membership {
         }
     }
 
-    /// When the I/O layer (`shell`) has to report [`Event::Time`], unless another event comes
-    /// first.
+    /// The time at which the I/O layer (`shell`) must report [`Event::Time`], unless another event
+    /// comes first.
     pub fn until(&self) -> Option<Duration> {
         self.retry.or(match self.stage {
             Stage::Starting { since, .. } => Some(since + self.patience()?),
@@ -170,8 +171,8 @@ impl Membership {
         }
     }
 
-    /// Whether the I/O layer has to watch this host's nomination record. It then reports the
-    /// current record and each later change.
+    /// Whether the I/O layer has to watch this host's nomination record. If so, the layer reports
+    /// the current record and each later change.
     pub fn awaits_order(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
@@ -336,8 +337,8 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // Start etcd even though its URLs were not corrected in time. This etcd connects to the
-            // other members itself, so they need not know its new URLs yet.
+            // The member list was not corrected in time, but start etcd anyway. This etcd connects
+            // to the other members itself, so they need not know its new URLs yet.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }

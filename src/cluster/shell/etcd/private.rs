@@ -24,8 +24,8 @@ use crate::store::etcd::{Access, Endpoints};
 const READY: Duration = Duration::from_secs(30);
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// etcd is assumed to have read its whole write-ahead log once this many polls in a row return the
-/// same member list.
+/// If this many consecutive polls return the same member list, etcd is assumed to have read its
+/// whole write-ahead log.
 const SAME: u32 = 5;
 /// How long to wait for etcd to apply its log, if etcd does not report its progress. This is ample,
 /// because etcd writes its data to disk ten times a second.
@@ -33,8 +33,8 @@ const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
 
-/// The names of etcd's Unix sockets for clients and for peers. The etcd that an agent normally runs
-/// has a client socket with the same name.
+/// The names of etcd's Unix sockets for clients and for peers. The agent's regular etcd uses the
+/// same name for its client socket.
 const CLIENT: &str = "client:0";
 const PEER: &str = "peer:0";
 

@@ -1,6 +1,6 @@
-//! Manages the etcd process: finds the program, starts it so that it never outlives the agent,
-//! reads its log and reports its exit. The agent sends signals only to its own child, or to an
-//! orphaned etcd that uses the agent's state directory.
+//! Manages the etcd process: finds the program, starts it, reads its log and reports its exit. etcd
+//! never outlives the agent. The agent sends signals only to its own child, or to an orphaned etcd
+//! that uses the agent's state directory.
 
 use std::collections::{HashMap, VecDeque};
 use std::ffi::OsString;
@@ -154,8 +154,8 @@ async fn asked(path: &Path, priority: Option<i32>) -> io::Result<Output> {
     let child = streams.spawn()?;
     let id = child.id().and_then(|id| i32::try_from(id).ok());
     if let (Some(id), Some(priority)) = (id.and_then(process::Pid::from_raw), priority) {
-        // Ignore errors, for instance if the program has already ended. At worst, other processes
-        // wait a little longer.
+        // Ignore errors, for instance if the program has already ended. At worst, the program keeps
+        // its priority and briefly delays other processes.
         process::setpriority_process(Some(id), priority).ok();
     }
     child.wait_with_output().await

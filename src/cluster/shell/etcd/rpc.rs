@@ -79,7 +79,7 @@ impl Rpc {
         }))
     }
 
-    /// Determines the status of a member with ordinary reads, which every host may send. This is
+    /// Uses ordinary reads to determine a member's status. Every host may send such reads. This is
     /// the fallback if the member allows only `root` to request its status.
     async fn probe_as_host(
         &self,
@@ -113,10 +113,10 @@ impl Rpc {
         }))
     }
 
-    /// Returns the status of the member `id` through its peer port, where etcd answers before it
-    /// has had a leader. The function asks for the member list first, because etcd 3.4 panics if a
-    /// status request arrives before etcd has read its own membership from its log. From 3.6 on,
-    /// the peer port serves only the member list.
+    /// Returns the status of the member `id` through its peer port. etcd answers on this port even
+    /// if it has not had a leader yet. The function asks for the member list first, to check that
+    /// etcd has read its own membership from its log. etcd 3.4 panics if a status request arrives
+    /// earlier. From 3.6 on, the peer port serves only the member list.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {

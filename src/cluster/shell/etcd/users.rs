@@ -127,8 +127,8 @@ impl Operator {
         Ok(files)
     }
 
-    /// Returns the machines that may deploy without an agent: those whose deployer certificate was
-    /// not revoked.
+    /// Returns the machines that may deploy without an agent. A machine is included if its deployer
+    /// certificate was not revoked.
     pub async fn deployers(&self) -> Result<Vec<String>, String> {
         deployers(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
     }

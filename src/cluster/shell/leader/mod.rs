@@ -481,8 +481,8 @@ async fn order_one(
     match outcome {
         Ok(order) => {
             fault::change(ticket.kind, "made");
-            // If the change took long, this check's view of the cluster is too old to decide on
-            // another change.
+            // If the change took long, the data of this check is outdated. In that case, do not
+            // decide on another change.
             let fresh = look.at.elapsed() <= FRESH;
             let next = change::next(ticket, look.seen, look.observation, now_seconds());
             let next = next.filter(|_| fresh);

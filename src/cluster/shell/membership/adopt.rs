@@ -36,8 +36,8 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
     timeout(FOUNDING, record).await.ok().flatten()
 }
 
-/// Returns the cluster's record, and writes it if necessary. Returns `None` if the agent that
-/// created the cluster has to write the record, or if the write fails.
+/// Returns the cluster's record, and writes it if necessary. Returns `None` if the write fails, or
+/// if the record must be written by the agent that created the cluster.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;

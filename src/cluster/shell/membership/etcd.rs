@@ -1,5 +1,5 @@
-//! Starts the local etcd and asks for its status. Also checks that the etcd that answers at this
-//! host's URL really is this host's member.
+//! Starts the local etcd and asks for its status. Also checks that the etcd at this host's URL
+//! really is this host's member.
 
 use std::io;
 use std::time::Duration;
@@ -182,8 +182,8 @@ pub(crate) async fn accept(
     Ok(())
 }
 
-/// Writes the records that other hosts need to join. Only the host that creates the cluster calls
-/// this function, so no other host can have written the records.
+/// Writes the records that other hosts need to join. This function runs only on the host that
+/// creates the cluster, so no other host can have written the records.
 async fn record_cluster(agent: &Context) {
     let identity = agent.folder.identity();
     let cluster = ClusterRecord {

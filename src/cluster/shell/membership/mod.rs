@@ -32,7 +32,7 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The claim to the host name that this host held when it offered to run etcd.
+    /// This host's claim to its name at the time when it offered to run etcd.
     claim: Option<NameClaim>,
 }
 
@@ -121,7 +121,7 @@ struct MembershipRunner<'a> {
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// `held` is the claim to the host name that this host held when it offered to run etcd. `lost`
+    /// `held` is this host's claim to its name at the time when it offered to run etcd. `lost`
     /// completes when that claim ends.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
@@ -306,7 +306,7 @@ fn outcome(agent: &Context, result: io::Result<()>) -> EventWithWords {
     }
 }
 
-/// Returns the message that `why` selects, to explain this host's role.
+/// Returns a message that explains this host's role. `why` selects the message.
 fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
     match why {
         Wording::Nothing => None,

@@ -187,7 +187,8 @@ pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<Nom
     }
 }
 
-/// Returns the nomination if the last change in `batch` wrote it, and otherwise `None`.
+/// If the last change in `batch` wrote the nomination, returns that nomination. Otherwise returns
+/// `None`.
 fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
     match batch.changes.last()? {
         Change::Put(entry) if entry.key == key => keys::read(&entry.value),

@@ -142,7 +142,7 @@ async fn members(
     Ok(listed?.into_iter().map(known).collect())
 }
 
-/// Finds this host's log position, and the other voters that answer.
+/// Reads this host's log position, and checks which other voters answer.
 async fn survey(
     folder: &StateFolder,
     etcd: &process::Program,

@@ -1,5 +1,5 @@
-//! Updates the cluster's records after a recovery. Increases the epoch, which counts recoveries,
-//! and removes the records of old members, host name claims and pending changes.
+//! Updates the cluster's records after a recovery. Increases the epoch (the number of recoveries).
+//! Removes the claims to host names, and the records of old members and pending changes.
 
 use std::sync::Arc;
 

@@ -59,8 +59,8 @@ impl Operator {
         Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
     }
 
-    /// Invalidates all tokens that the given host or deployer has used, so that this host or
-    /// deployer cannot use them again.
+    /// Invalidates all tokens that the given host or deployer has used, so that it cannot reuse
+    /// them.
     ///
     /// # Errors
     /// The store does not answer.

@@ -1,6 +1,6 @@
 //! `quorate cluster leave|remove|move-leader|away|restart`: requests about one host. This module
-//! writes keys to the store. That host's agent or the controller reads the keys and changes the
-//! members.
+//! writes keys to the store. The controller or the affected host's agent reads the keys and changes
+//! the members.
 
 use std::time::Duration;
 
@@ -59,8 +59,8 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // If the transaction was retried and its condition then failed, count that as success. The
-        // first attempt delivered the command, and the agent has already exited.
+        // A retried transaction counts as a success even if its condition failed. In that case, the
+        // first attempt delivered the command, and the receiving agent has already exited.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

@@ -19,10 +19,10 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after the agent has stopped, and can only use certificates in the
-            // state directory. If the host uses user-provided certificates, the recovery therefore
-            // cannot ask the other voters whether the quorum is lost. The agent has just done that
-            // check, so it sets `from` to make the recovery skip the check.
+            // The recovery runs after the agent has stopped, so it has only the certificates in the
+            // state directory. On a host with user-provided certificates, it therefore cannot ask
+            // the other voters whether the quorum is lost. The agent has just asked them, so it
+            // sets `from`, which makes the recovery skip this check.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

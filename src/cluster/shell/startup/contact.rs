@@ -108,8 +108,8 @@ async fn contact(
         let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
-            // Ignore this answer: a host without a leader may return a list from before this member
-            // joined.
+            // Ignore this answer: a host without a leader may return an old member list that
+            // predates this member.
             continue;
         }
         // If any host lists this member, try to start etcd. If the member was in fact removed, etcd

@@ -33,7 +33,7 @@ use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
-/// How long a starting agent waits to claim its host name, if other members answer.
+/// The time limit for claiming the host name at startup. It applies if other members answer.
 const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
 /// the agent exits, since the failure would probably recur.
@@ -61,7 +61,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // Other hosts wait for this host if it creates the cluster or restarts as a member. In these
+    // If this host creates the cluster or restarts as a member, other hosts wait for it. In these
     // cases, check etcd's version at normal CPU priority. Otherwise, use low priority.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
@@ -134,8 +134,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if the name of a seed wrongly resolves to this host, and the host would
-/// therefore create a new cluster.
+/// Rejects the start if this host would create a new cluster because a seed's name wrongly resolves
+/// to this host.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -409,7 +409,7 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
 
 /// Starts all cluster tasks, and returns them in three groups: `(loops, deciding, keeping)`.
 /// `keeping` runs the local etcd member, and ends first at shutdown. `deciding` runs the controller
-/// and holds the claim to the host name. This group must end before the name is released, or it
+/// and holds the claim to the host name. `deciding` must end before the name is released, or it
 /// would claim the name again. `loops` contains all other tasks, and ends last.
 fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
     let (mut loops, mut deciding, mut keeping) =

@@ -12,7 +12,7 @@ use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
 /// How long the ports of an exiting etcd may stay in use after the process seems to be gone. The
-/// kernel removes the command line from `/proc` before it closes the sockets.
+/// kernel first removes the process's command line from `/proc`, and only then closes the sockets.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);
@@ -56,7 +56,7 @@ fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
 }
 
 /// Returns the error for a port in use. If the agent cannot inspect the process on that port, the
-/// error names only the user who runs it.
+/// error names only the user who runs the process.
 fn taken(
     at: SocketAddr,
     flag: &'static str,

@@ -136,8 +136,8 @@ impl StateFolder {
         &self.taken.path
     }
 
-    /// Makes the directory private, and stores the identity with all changes so far. From now on,
-    /// each change is stored at once.
+    /// Makes the directory private, and stores the identity, including all changes made so far.
+    /// From now on, each change is stored at once.
     ///
     /// # Errors
     /// The directory or the identity cannot be written.
@@ -338,7 +338,7 @@ impl StateFolder {
 }
 
 /// Whether the agent created this archive automatically. If a user's command created the archive,
-/// its name ends in `before-restore` or has a timestamp in whole seconds.
+/// the archive's name ends in `before-restore` or has a timestamp in whole seconds.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -348,8 +348,8 @@ fn is_automatic(archive: &Path) -> bool {
     })
 }
 
-/// Rejects a directory that is not a state directory and has another purpose. Otherwise the agent
-/// would set the directory's mode to 0700 and lock out other users.
+/// Rejects a directory that is used for something other than an agent's state. Without this check,
+/// the agent would set the directory's mode to 0700 and lock out other users.
 fn refuse_other_use(path: &Path) -> Result<(), StartError> {
     let is_state = |path: &Path| path.join("identity.json").exists();
     if is_state(path) {
@@ -456,7 +456,7 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Finds the state directory below `root` that this machine used before its host name changed.
+/// Searches `root` for the state directory that this machine used before its host name changed.
 /// Directories whose host name was set with `--hostname` are ignored.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();

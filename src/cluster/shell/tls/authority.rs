@@ -105,8 +105,8 @@ impl Authority {
         self.special(name, said, public, validity)
     }
 
-    /// Signs the public key of the next CA, so that hosts that trust this CA can verify its
-    /// successor.
+    /// Signs the public key of the next CA. A host that trusts the current CA can then verify the
+    /// next one.
     pub(super) fn confirm(&self, public: &[u8], validity: Validity) -> Result<String, String> {
         let said = (ExtendedKeyUsagePurpose::ServerAuth, &[CONFIRMED][..]);
         self.special("authority", said, public, validity)

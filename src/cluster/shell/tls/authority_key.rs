@@ -98,8 +98,8 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
     tls.save().map_err(|why| why.to_string())
 }
 
-/// Checks that a key belongs to the CA that this host trusts. The check issues a trial certificate
-/// with the key and verifies it.
+/// Checks that a key belongs to the CA that this host trusts. The check uses the key to issue a
+/// trial certificate, and then verifies that certificate.
 fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let own = material.own.as_ref().ok_or("there is no certificate")?;
     let (now, authority) = (now_seconds(), Authority::load(material.authority.clone(), key)?);

@@ -55,8 +55,8 @@ impl Material {
     }
 }
 
-/// Reads and checks a set of files: the dates, the key, the CA, and that the certificate is valid
-/// for each of `names`.
+/// Reads a set of files, and checks the dates, the key and the CA. Also checks that the certificate
+/// is valid for each of `names`.
 pub(super) fn load(
     flags: Flags,
     files: &Files,

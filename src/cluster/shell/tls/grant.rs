@@ -39,8 +39,8 @@ impl From<StoreError> for Denied {
     }
 }
 
-/// Identifies the sender of a request by its certificates from the TLS handshake and its source
-/// address.
+/// Identifies the sender of a request by its source address and by the certificates that it
+/// presented in the TLS handshake.
 #[derive(Clone)]
 pub(super) struct Asker {
     pub(super) shown: Arc<Vec<CertificateDer<'static>>>,
@@ -54,9 +54,9 @@ impl Asker {
         if names::of_deployer(host).is_some() {
             // A deployer's certificate is for clients only, so the server name check below does not
             // work for it. Require instead that the deployer's name is the only name in the
-            // certificate. This rejects a host's certificate that contains the deployer's name,
-            // because host certificates always contain further names. A voter that does not reserve
-            // deployer names could have issued such a certificate.
+            // certificate. A voter that does not reserve deployer names could have put this name
+            // into a host's certificate. Such a certificate fails this check, because a host's
+            // certificate always contains other names too.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -80,9 +80,9 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address that `name` resolves to. If the connection
-    /// comes from this machine, any address of this machine matches, since several agents can share
-    /// these addresses.
+    /// Whether the connection comes from an address that `name` resolves to. For a connection from
+    /// this machine, `name` may resolve to any of the machine's addresses, since several agents can
+    /// share them.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -117,7 +117,7 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
     Ok(())
 }
 
-/// Returns the names that hosts with this token may share with other hosts. The token itself is
+/// Returns the names that this token allows a host to share with other hosts. The token itself is
 /// checked later, before a certificate is issued.
 pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);

@@ -12,7 +12,7 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// The text with which error messages refer to the trusted CA.
+/// A description of the trusted CA, for error messages.
 const TRUSTED: &str = "the join token";
 /// The pause before the next attempt with all seeds.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ impl Credentials {
         }
     }
 
-    /// Asks the seeds for a certificate one at a time, since each request may use up the token.
+    /// Asks one seed at a time for a certificate, since each request may use up the token.
     async fn join(&self, seeds: &[Url]) -> Result<(), Failed> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let Some(token) = &asking.token else {

@@ -1,5 +1,5 @@
-//! The join port of a voter. It issues certificates to hosts with a token or a valid certificate,
-//! and sends the CA's key to members.
+//! The join port of a voter. It issues certificates to hosts that have a token or a valid
+//! certificate. It also sends the CA's key to members.
 //!
 //! Clients cannot block the port, because the server limits the number of connections, and the size
 //! and duration of each request. At the connection limit, the server closes an old connection to
@@ -41,13 +41,13 @@ use crate::store::{Compare, Op, Store, Txn};
 const CONNECTIONS_MAX: usize = 64;
 /// The time limit for a client's whole connection.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The pause after a client could not be accepted, or the port was not available.
+/// The pause after a failure to accept a client or to open the port.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How many times to try to update a token's record if other hosts use the token at the same
 /// moment.
 const TRIES: usize = 8;
-/// The maximum number of rejections that are logged per minute, so that clients cannot flood the
-/// log.
+/// The maximum number of rejections that are logged per minute. The limit keeps clients from
+/// flooding the log.
 const REFUSALS: usize = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 

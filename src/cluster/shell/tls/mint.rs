@@ -92,8 +92,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     }
 }
 
-/// Issues a certificate with which this host acts as etcd's `root`. It has the same key and the
-/// same expiry time as the certificate in `material`.
+/// Issues a certificate that lets this host act as etcd's `root`. The new certificate has the same
+/// key and the same expiry time as the certificate in `material`.
 pub(super) fn operator(material: &Material, key: &Secret) -> Option<String> {
     let authority = Authority::load(material.authority.clone(), key).ok()?;
     let public = authority::public(&material.own.as_ref()?.1).ok()?;

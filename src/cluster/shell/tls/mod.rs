@@ -82,7 +82,7 @@ pub(super) struct Credentials {
     asking: Option<Asking>,
     /// This host is a member or about to become one, so it needs a member certificate.
     member: AtomicBool,
-    /// How long certificates issued by this host are valid, in seconds.
+    /// The lifetime, in seconds, of the certificates that this host issues.
     lifetime: u64,
     /// A description of the trusted CAs, for error messages.
     trusted: String,
@@ -196,7 +196,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Removes the files of the old CA after the next one has replaced it.
+    /// Removes the old CA's files after the next CA has taken over.
     fn forget_next(&self) {
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = None;
         for name in [NEXT_KEY, FORMER_KEY, OPERATOR_CERT, OPERATOR_KEY] {

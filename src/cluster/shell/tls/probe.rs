@@ -100,7 +100,7 @@ pub(super) fn sentence(seed: &Url, error: &Error, trusted: &str) -> TlsError {
     }
 }
 
-/// Converts the TLS alert with which the other side rejects this host to a [`TlsError`].
+/// Builds a [`TlsError`] from the TLS alert that the other side sent to reject this host.
 fn judge_alert(url: String, alert: AlertDescription, shown: Option<&Material>) -> TlsError {
     let ours = shown.is_some_and(|material| material.own.is_some());
     match alert {

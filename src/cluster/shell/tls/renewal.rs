@@ -1,6 +1,6 @@
-//! Renews the certificate of this host, and reads certificate files again when they change. Open
-//! connections stay open: new connections use the new certificate, and etcd reads its files at each
-//! handshake.
+//! Renews the certificate of this host, and reads certificate files again when they change.
+//! Existing connections stay open. New connections use the new certificate, and etcd reads its
+//! files at each handshake.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -51,9 +51,9 @@ pub(super) async fn members(agent: &Context, cluster: u64) -> Option<Vec<Member>
     None
 }
 
-/// Returns the status of member `id`, and the URL that it came from. An etcd that was started
-/// without a quorum answers only at its peer port. `early` is the URL of that port, or `None` to
-/// skip the port.
+/// Returns the status of member `id`, and the URL that answered. An etcd that was started without a
+/// quorum answers only at its peer port. `early` is the URL of that port, or `None` to skip the
+/// port.
 pub(super) async fn member_status(
     agent: &Context,
     id: u64,
@@ -113,7 +113,7 @@ pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notif
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {
-            // Wake the task only after the watch has started, so that it misses no change.
+            // Wake the task only after the watch has started, so that the task misses no change.
             wake.notify_one();
             while let Some(Ok(_)) = changes.recv().await {
                 wake.notify_one();

@@ -65,8 +65,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let mut known = agent.folder.remembered_endpoints();
     let mut met = Vec::new();
     if known.is_empty() {
-        // List the members now, because they could all stop before the first probe. The status can
-        // then still name them.
+        // List the members now, so that the status can name them even if they all stop before the
+        // first probe.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
         drop(timeout(FORMS, agent.signals.asked.notified()).await);
@@ -152,10 +152,10 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Whether this host's member was removed from the cluster while the local etcd waits for a leader.
-/// The local etcd cannot learn of the removal if all other members have changed their addresses. A
-/// single voter may lag and return an old member list, so a quorum of voters must confirm the
-/// removal. Every quorum includes a voter that knows the latest change.
+/// Detects that this host's member was removed from the cluster, although the local etcd is still
+/// waiting for a leader. The local etcd cannot learn of the removal if all other members have
+/// changed their addresses. A single voter may lag and return an old member list, so a quorum of
+/// voters must confirm the removal. Every quorum includes a voter that knows the latest change.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);

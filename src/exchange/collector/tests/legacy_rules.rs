@@ -1,4 +1,5 @@
-//! Tests which exports legacy rules select, and that the resulting paths are the same as in mgmt.
+//! Tests which exports are selected by legacy rules. Also tests that the resulting paths are the
+//! same as in mgmt.
 
 use proptest::prelude::*;
 

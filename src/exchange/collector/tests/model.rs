@@ -1,5 +1,5 @@
-//! A second, independent model of how mgmt's collect rules compute paths. For thousands of random
-//! exports and rules, the model and the collector must give the same result.
+//! A second, independent model of how mgmt computes the paths of collected files. For thousands of
+//! random exports and rules, the model and the collector must give the same result.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,8 @@ fn b(path: &str) -> String {
     format!("{last}{}", if path.ends_with('/') { "/" } else { "" })
 }
 
-/// The path that mgmt gives the collected file, or `None` if it is outside the `pattern` directory.
+/// The path that mgmt assigns to the collected file, or `None` if that path is outside the
+/// `pattern` directory.
 fn model(
     name: &str,
     path: Option<&str>,

@@ -57,7 +57,7 @@ impl Agent {
         self.last.clone()
     }
 
-    /// Simulates that the agent has completed all removals.
+    /// Acts as if the agent had completed all removals.
     fn removes(&mut self) {
         let gone = self.site.previous.extract_if(.., |one| one.gone);
         self.removed = gone.map(|one| one.id).collect();
@@ -402,7 +402,7 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     assert_eq!(found.messages, [held]);
 }
 
-/// Simulates that `agent` is killed and started again with this rule.
+/// Simulates killing `agent` and starting it again with this rule.
 fn restarted(agent: &Agent, rule: &str) -> Agent {
     let kept = write_removals(&agent.last.pending_removals);
     let collector = Collector::new(read_removals(&kept).unwrap());

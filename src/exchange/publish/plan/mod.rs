@@ -51,7 +51,7 @@ pub struct OwnRecord {
     pub doubted: bool,
 }
 
-/// The export data that the store has under this host's name, whichever agent wrote it.
+/// The export data stored under this host's name. It does not matter which agent wrote the data.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct StoredExports {
     /// The revision of the publisher record, if there is one.
@@ -60,8 +60,8 @@ pub struct StoredExports {
     pub publisher: Option<Publisher>,
     /// All records, including records from earlier agent processes and from other graph files.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// Maps the digest of each body (separately stored large fields) to the indexes of its pieces
-    /// in the store.
+    /// For each body digest, the indexes of the pieces that are in the store. A body holds large
+    /// fields that are stored separately.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
     /// The export lifetimes that have not expired. A lifetime is the number of seconds for which
     /// exports stay live after the host has gone offline.
@@ -69,8 +69,8 @@ pub struct StoredExports {
 }
 
 impl StoredExports {
-    /// Marks all records older than the revision `since`, so that they are written again. etcd did
-    /// not authenticate writers before that revision.
+    /// Marks for rewriting all records that are older than the revision `since`. etcd did not
+    /// authenticate writers before that revision.
     pub fn doubt_before(&mut self, since: i64) {
         let old = self.records.values_mut().filter(|record| record.revision < since);
         old.for_each(|record| record.doubted = true);
@@ -105,12 +105,12 @@ pub struct PublishPlan {
     pub messages: Vec<String>,
 }
 
-/// The maximum number of bytes that the exports of one host may have, so that one host cannot fill
-/// the store.
+/// The maximum total size of one host's exports, in bytes. The limit keeps a single host from
+/// filling the store.
 pub const HOST_BYTES_MAX: usize = 128 << 20;
 
-/// Plans the changes after which the store contains exactly the exports in `wanted` for the host
-/// `me`.
+/// Plans the changes to the exports of the host `me`. After these changes, its exports in the store
+/// are exactly those in `wanted`.
 pub fn plan(
     me: &HostName,
     own: &StoredExports,
@@ -266,7 +266,7 @@ struct Written {
 pub(super) struct Writer<'a> {
     own: &'a StoredExports,
     session: &'a Session,
-    /// The generation (version number) of the export set that collecting hosts use now.
+    /// The generation (version number) of the export set currently used by collecting hosts.
     closed: u64,
     /// The generation that the newly written records get.
     generation: u64,
@@ -305,8 +305,8 @@ impl Writer<'_> {
         Ok(Written { value, body: Some((body, bytes)) })
     }
 
-    /// A transaction condition that fails if another process has published for this host since the
-    /// store was read.
+    /// A condition for a transaction. It fails if another process has published for this host after
+    /// this process read the store.
     fn unchanged(&self, me: &HostName) -> Compare {
         match self.own.revision {
             Some(revision) => Compare::Revision(keys::publisher(me), revision),
@@ -383,7 +383,7 @@ impl Writer<'_> {
 }
 
 impl WantedExport {
-    /// Whether two exports are equal, apart from the resources that they wait for.
+    /// Whether two exports are equal. The comparison ignores which resources they wait for.
     pub(crate) fn says_as(&self, other: &WantedExport) -> bool {
         *self == WantedExport { awaits: self.awaits.clone(), ..other.clone() }
     }

@@ -35,7 +35,7 @@ struct Model {
     entries: BTreeMap<String, Entry>,
     revision: i64,
     roster: Roster,
-    /// The collecting host's list of exports after each change of that list.
+    /// Snapshots of the collecting host's list of exports, one after each change.
     seen: Vec<Vec<(String, String)>>,
 }
 

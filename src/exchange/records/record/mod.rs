@@ -21,8 +21,9 @@ use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
 /// The format version of publisher records, presence records and plain export records. A plain
-/// record has no labels, and every host may collect it. Records that only certain hosts may collect
-/// use a higher version. Older agents skip such records, so they cannot overlook the restriction.
+/// record has no labels, and every host may collect it. A record has a higher version if only
+/// certain hosts may collect it. Older agents skip such a record, and so never apply it without
+/// checking the restriction.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
@@ -398,8 +399,8 @@ pub struct About<'a> {
     pub seal: Option<&'a Seal>,
 }
 
-/// The digest of the whole content of a record. It equals the digest of the fields if the record
-/// has no labels, no restriction to certain hosts and no sealed fields.
+/// The digest of the whole content of a record. If the record has no labels, no restriction to
+/// certain hosts and no sealed fields, this digest equals the digest of the fields.
 pub fn digest_of(fields: &Fields, about: About<'_>) -> String {
     digest_with(digest(fields), about)
 }
@@ -692,7 +693,7 @@ fn patterns(label: &Label) -> usize {
 
 pub(crate) type Terms = (BTreeMap<String, String>, HostSelector);
 
-/// Reads the labels of a record and the hosts that may collect it.
+/// Reads a record's labels, and which hosts may collect the record.
 pub(crate) fn terms(map: &mut serde_json::Map<String, Json>) -> Result<Terms, Content> {
     let mut part =
         |key: &str| map.remove(key).ok_or_else(|| broken(format!("the record has no `{key}`")));

@@ -1,4 +1,4 @@
-//! Tests that records are decoded as they were written, and that all other data is rejected.
+//! Tests that decoding a record returns what was written, and that all other data is rejected.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests that a path from another host stays below the directory that a collect rule allows.
+//! Tests that a path from another host stays below the directory allowed by a collect rule.
 
 use super::*;
 

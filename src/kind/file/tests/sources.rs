@@ -1,5 +1,5 @@
-//! Tests copies, trees, fragments and links on a real file system, and sources that cannot be
-//! copied.
+//! Tests copies, trees, fragments and links on a real file system. Also tests sources that cannot
+//! be copied.
 
 use super::*;
 
@@ -138,7 +138,7 @@ async fn link_in_the_destination_is_never_followed() {
         (scene.read("dst/f"), scene.read("dst/sub/script")),
         ("one".into(), "#!/bin/sh\n".into())
     );
-    // A link that replaces the managed directory itself is not followed either.
+    // If the managed directory itself is replaced by a link, that link is not followed either.
     fs::rename(scene.path("dst"), scene.path("away")).unwrap();
     symlink(scene.path("out"), scene.path("dst")).unwrap();
     let error = scene.go("dst/", TREE).await.unwrap_err();

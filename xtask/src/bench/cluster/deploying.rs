@@ -82,8 +82,8 @@ impl Site {
 }
 
 /// Measures the time from the start of `quorate deploy` until the last host has changed its files.
-/// For comparison, a script writes the same bytes to etcd and waits until one watch per host has
-/// received them.
+/// For comparison, a script opens one watch per host, writes the same bytes to etcd, and waits
+/// until all watches have received them.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
@@ -129,7 +129,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the time to write the files of a deploy, which the baseline script omits. Uses one
+/// Measures the time to write the files of a deploy. The baseline script omits this step. Uses one
 /// thread per processor to replace the files of all hosts, without agents or etcd.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
@@ -163,12 +163,13 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
 }
 
-/// Watches `prefix`. Whenever a key that begins with `key` changes, the returned channel receives
-/// the time at which the event arrived.
+/// Watches `prefix`. The returned channel receives the arrival time of each event whose key begins
+/// with `key`.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // Events contain the key in base64, which encodes three bytes at a time. Drop the last bytes of
-    // `key` if they do not fill a group, because their encoding would not match.
+    // Events contain the key in base64, which encodes three bytes at a time. Shorten `key` to a
+    // multiple of three bytes, because the encoding of the leftover bytes would not match the
+    // event.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {

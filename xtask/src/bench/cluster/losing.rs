@@ -42,7 +42,7 @@ pub(super) fn disk_stalls(bench: &Bench) -> anyhow::Result<()> {
         let folder = bench.fresh()?;
         let disks = (1..=SIZE).map(|number| Disk::mount(&folder.join(format!("h{number}"))));
         let disks: Vec<Disk> = disks.collect::<Result<_, _>>()?;
-        // Declare the hosts after the disks, so that they are dropped first.
+        // Declare the hosts after the disks, so that the hosts are dropped first.
         let mut hosts = Host::set(SIZE, &folder)?;
         form(&mut hosts)?;
         let took = lost(&hosts, |leader| disks[leader].freeze());

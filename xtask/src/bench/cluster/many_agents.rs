@@ -1,5 +1,5 @@
-//! Measures the load on the leader's host when many agents join as clients. Also counts the changes
-//! in the store that the death of one agent causes.
+//! Measures the load on the leader's host when many agents join as clients. Also counts how many
+//! changes occur in the store when one agent dies.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -22,7 +22,7 @@ const APART: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_secs(30);
 /// Time limit for all agents to claim their host names in the store.
 const CLAIMED: Duration = Duration::from_secs(120);
-/// How long to wait for a dead agent's claim on its host name to expire. This is more than twice
+/// How long to wait until a dead agent loses its claim on its host name. This is more than twice
 /// the duration of the lease.
 const ENDED: Duration = Duration::from_secs(30);
 /// The keys with which agents claim their host names.

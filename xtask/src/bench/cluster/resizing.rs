@@ -1,4 +1,5 @@
-//! Measures host shutdowns, changes of the desired size and rolling restarts while a client writes.
+//! Measures three operations while a client writes: stopping a host, changing the desired size, and
+//! a rolling restart.
 
 use std::time::{Duration, Instant};
 

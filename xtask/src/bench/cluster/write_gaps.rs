@@ -25,8 +25,8 @@ pub(super) fn beside<T>(
         let writer = scope.spawn(|| {
             let (mut last, mut gap) = (Instant::now(), Duration::ZERO);
             let mut asked = members.iter().cycle().peekable();
-            // Write once more after `work` has ended, so that an outage that is still going on is
-            // measured in full.
+            // Write once more after `work` has ended, to measure the full length of any ongoing
+            // outage.
             let mut ending = false;
             while !ending {
                 ending = stop.load(Ordering::SeqCst);

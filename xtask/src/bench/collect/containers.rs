@@ -1,9 +1,10 @@
-//! Measures how soon an exported file that is edited in one container appears in another container.
-//! The baseline is one client that writes to the nodes' etcd and another client that watches it.
+//! Edits an exported file in one container, and measures how soon the change appears in another
+//! container. The baseline is one client that writes to the nodes' etcd and another client that
+//! watches it.
 //!
 //! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
-//! command in a node takes longer than the operation being measured. This needs a local container
-//! engine and root privileges.
+//! command in a node takes longer than the operation being measured. Access through `/proc` needs a
+//! local container engine and root privileges.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

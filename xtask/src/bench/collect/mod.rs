@@ -1,8 +1,10 @@
-//! `cargo xtask bench collect`: measures how soon exported files appear on other hosts, and the
-//! cost of many exports and of single changes. The baseline is a plain watch on the same etcd.
+//! `cargo xtask bench collect`: measures how soon exported files appear on other hosts. It also
+//! measures the cost of many exports and the cost of a single change. The baseline is a plain watch
+//! on the same etcd.
 //!
-//! Three members and real agents run as plain processes on loopback, or on nodes in containers. The
-//! command fails if a file does not arrive, or if a host makes unnecessary reads from etcd.
+//! The benchmark runs three etcd members and real agents. They run either as plain processes on
+//! loopback or on nodes in containers. The command fails if a file does not arrive, or if a host
+//! makes unnecessary reads from etcd.
 
 mod containers;
 mod many_exports;

@@ -1,5 +1,5 @@
-//! Measures a single change among ten thousand exports of a thousand hosts, and the traffic while
-//! nothing changes.
+//! Measures a single change while a thousand hosts have ten thousand exports in total. Also
+//! measures the traffic while nothing changes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,10 +23,10 @@ const EACH: usize = 10;
 const AT_ONCE: usize = 10;
 /// How long the idle cluster is observed. Each host renews its lease at least once in this time.
 const QUIET: Duration = Duration::from_secs(25);
-/// Pause between two changes. It is just over a second, because agents take up to a second after a
-/// change to report their progress to the store.
+/// Pause between two changes. It is just over a second, because agents report their progress to the
+/// store up to a second after a change.
 const GAP: Duration = Duration::from_millis(1100);
-/// The gRPC methods that keep leases alive and check idle watches.
+/// The gRPC methods for renewing leases and for checking idle watches.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];
 /// The gRPC method that reads keys.
 const READ: &str = "Range";

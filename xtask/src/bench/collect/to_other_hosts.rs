@@ -14,9 +14,9 @@ use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// The minimum pause between two values is this time multiplied by the number of collecting agents.
-/// More agents need a longer pause, because each agent reports its progress to all other agents
-/// within a second.
+/// Pause per collecting agent. The pause between two values is at least this duration times the
+/// number of collecting agents. More agents need a longer pause, because each agent reports its
+/// progress to all other agents within a second.
 const GAP_EACH: Duration = Duration::from_millis(11);
 
 /// Measures the baseline. One etcd client writes a key. Several other clients watch that key and

@@ -16,8 +16,8 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// The file counts of two runs under `strace`. The difference between the two runs gives the system
-/// calls per file.
+/// The number of files in each of two runs under `strace`. The difference between the runs gives
+/// the number of system calls per file.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);
@@ -65,7 +65,7 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until all written data is on disk, so that one run's disk writes do not slow down the next
+/// Waits until all written data is on disk, so that writes from one run do not slow down the next
 /// run.
 fn settle() {
     nix::unistd::sync();

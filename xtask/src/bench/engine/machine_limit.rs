@@ -60,8 +60,8 @@ pub(super) fn check(folder: &Path, n: usize) -> anyhow::Result<Duration> {
     Ok(started.elapsed())
 }
 
-/// Checks after each timed run that the folder contains exactly `n` files, with the correct content
-/// and mode.
+/// Checks that the folder contains exactly `n` files with the correct content and mode. This check
+/// follows each timed run.
 pub(super) fn verify(folder: &Path, n: usize) -> anyhow::Result<()> {
     let found = fs::read_dir(folder).context("cannot list the folder")?.count();
     if found != n {
@@ -70,7 +70,7 @@ pub(super) fn verify(folder: &Path, n: usize) -> anyhow::Result<()> {
     check(folder, n).map(drop)
 }
 
-/// Starts a process that does nothing and waits for it.
+/// Starts a no-op process and waits for it to exit.
 pub(super) fn spawn() -> anyhow::Result<Duration> {
     let started = Instant::now();
     let mut command = Command::new("/bin/true");

@@ -1,5 +1,5 @@
-//! Finds the installed tools that the agent is compared with. Prepares a command for each tool that
-//! applies the workload once.
+//! Finds the installed tools that the agent is compared with. For each tool, prepares a command
+//! that applies the workload once.
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
@@ -27,7 +27,7 @@ pub(super) struct Tool {
     pub(super) name: &'static str,
     pub(super) language: Language,
     pub(super) program: PathBuf,
-    /// The maximum number of files for this tool, because slow tools need minutes for more.
+    /// The maximum number of files for this tool. With more files, a slow tool would take minutes.
     /// `--all-peers` lifts the limit.
     pub(super) most: usize,
 }

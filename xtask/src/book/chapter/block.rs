@@ -79,7 +79,8 @@ pub(crate) enum Action {
         /// Text under the picture.
         caption: String,
     },
-    /// Draws a timeline that shows when each resource on the nodes reached its current state.
+    /// Draws a timeline of the resources on the nodes. It shows when each resource reached its
+    /// current state.
     Timeline {
         /// Text under the picture.
         caption: String,
@@ -146,8 +147,8 @@ pub(crate) enum Mode {
     /// Starts a background command with this name. The expected lines must match the start of its
     /// output.
     Start(String),
-    /// Sends a signal to a background command, and shows the output that its starting block did not
-    /// show.
+    /// Sends a signal to a background command and shows the rest of its output. The block that
+    /// started the command shows the first part.
     Stop {
         /// The name that `bg=` gave to the background command.
         name: String,
@@ -186,7 +187,7 @@ pub(crate) struct Step {
     pub(crate) exit: Option<i64>,
 }
 
-/// A file of the repository that a block displays on the page.
+/// A repository file that a block displays on the page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shown {
     /// Path from the repository's root.

@@ -30,7 +30,7 @@ pub(crate) enum Agents {
 }
 
 impl Agents {
-    /// Converts this header value to the `Agent` setting that the nodes are created with.
+    /// Converts this header value to the `Agent` setting for creating the nodes.
     pub(crate) fn of_node(self) -> Agent {
         match self {
             Agents::Running => Agent::Running,

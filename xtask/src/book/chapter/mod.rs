@@ -1,4 +1,4 @@
-//! Reads the code blocks of a chapter, and reports all mistakes with their lines.
+//! Reads the code blocks of a chapter, and reports every mistake with its line number.
 
 pub(crate) mod attributes;
 pub(crate) mod block;

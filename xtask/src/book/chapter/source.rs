@@ -78,7 +78,7 @@ fn included(line: &str) -> Option<&str> {
     line.strip_prefix("{{#include ")?.strip_suffix("}}").map(str::trim)
 }
 
-/// Resolves `target` relative to the folder of `path`, including `.` and `..`.
+/// Resolves `target` relative to the folder of `path`. Also resolves `.` and `..` components.
 pub(crate) fn beside(path: &str, target: &str) -> String {
     let mut parts: Vec<&str> = path.split('/').collect();
     parts.pop();

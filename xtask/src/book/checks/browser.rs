@@ -54,8 +54,8 @@ struct Looks {
     html: String,
 }
 
-/// Opens every page in every view and returns the problems, each with its page. Writes pictures
-/// into the folder `pictures`, if it is set.
+/// Opens every page in every view and returns the problems, each with its page. If `pictures` is
+/// set, writes screenshots into that folder.
 pub(crate) fn check(
     library: &Library,
     out: &Path,

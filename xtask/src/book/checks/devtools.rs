@@ -159,8 +159,8 @@ impl Tab {
         if let Some(session) = &self.session {
             message["sessionId"] = session.clone();
         }
-        // Ignore write errors. If the browser has exited, waiting for its answer reports the
-        // failure.
+        // Ignore write errors. If the browser has exited, the failure is reported when the loop
+        // below waits for the answer.
         drop(self.input.write_all(format!("{message}\0").as_bytes()));
         loop {
             let mut message = self.next(method)?;

@@ -31,7 +31,7 @@ impl Programs {
         [(TOOLKIT, &self.toolkit), (AGENT, &self.agent)]
     }
 
-    /// Lists the subcommands that these command lines use, including their parent commands.
+    /// Lists each subcommand in these command lines, together with its parent commands.
     fn named<'a>(&self, commands: impl Iterator<Item = &'a str>) -> Vec<Named<'_>> {
         let parts = commands.flat_map(|command| command.split(['|', '&', ';', '(', '\n']));
         let verbs = |part: &str| {
@@ -55,8 +55,8 @@ impl Programs {
         for (name, program) in self.each() {
             let Some(rest) = code.strip_prefix(name).filter(|rest| starts(rest)) else { continue };
             let words: Vec<&str> = rest.split_whitespace().collect();
-            // A command after `--` runs in a node, and is checked too, because it may be a
-            // `quorate` command.
+            // The command after `--` runs in a node. Check it too, because it may be a `quorate`
+            // command.
             let inner = words.iter().position(|word| *word == "--");
             let inner = inner.and_then(|at| self.judge(&words.get(at + 1..)?.join(" "), named));
             return program.wrong(&words).or(inner);
@@ -72,8 +72,8 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // Reject a flag whose command is not on the page. Otherwise, the check would miss a
-            // renamed flag if another command still has a flag with the old name.
+            // Reject a flag whose command is not on the page. Otherwise, a rename could go
+            // unnoticed, because another command may still have a flag with the old name.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -274,8 +274,8 @@ mod tests {
         program
     }
 
-    /// Renames each subcommand and flag that the book's text mentions, one at a time. Checks that
-    /// each rename is reported. Returns the number of renames.
+    /// Takes the subcommands and flags that the book's text mentions, and renames them one at a
+    /// time. Checks that each rename is reported. Returns the number of renames.
     fn each_renamed(name: &str, program: &Verbs, with: &dyn Fn(Verbs) -> Programs) -> usize {
         let pages = Library::own().pages().expect("the book is read");
         let codes = pages.iter().flat_map(|page| codes(&page.chapter));

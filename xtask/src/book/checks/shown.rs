@@ -11,7 +11,8 @@ use crate::book::chapter::block::{Action, Block, Chapter, Shown};
 use crate::book::output::generated::Made;
 use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 
-/// The wildcard of expected output. A built page must show the recorded text in its place.
+/// The wildcard in expected output. A built page must show the recorded text instead of the
+/// wildcard.
 const WILDCARD: &str = "[..]";
 
 /// The text and the heading of a block. This type holds both the expected version and the version
@@ -26,7 +27,7 @@ struct Text {
     text: String,
 }
 
-/// Differences between a page and its chapter's record and files.
+/// Compares a page with the record and the files of its chapter, and returns the differences.
 pub(crate) fn differing(
     chapter: &Chapter,
     record: &ChapterRecord,
@@ -219,7 +220,8 @@ mod tests {
     /// A chapter with its record, its files and its page.
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
-    /// Every page of the book as it is passed to mdBook, which leaves the embedded HTML unchanged.
+    /// Every page of the book, in the form that mdBook receives. mdBook leaves the embedded HTML
+    /// unchanged.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");

@@ -1,5 +1,5 @@
-//! Checks that a book has enough runnable content, so that a run that verifies nothing does not
-//! succeed.
+//! Checks that a book has enough runnable content. Without this check, a run could verify nothing
+//! and still succeed.
 
 use crate::book::chapter::block::{Action, Chapter};
 use crate::book::records::compare::recorded;

@@ -1,5 +1,5 @@
 //! The commands and flags of a program as a tree. The toolkit's tree comes from its clap
-//! definition, and the agent's tree from its shell completions.
+//! definition. The agent's tree comes from its shell completions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Handles ANSI colour codes in terminal output. Records keep the codes, and plain text omits them.
-//! Pages show them as styled HTML, so that readers can still select the text.
+//! Pages render the colours as styled HTML, so that readers can still select the text.
 
 use super::topology::escape;
 

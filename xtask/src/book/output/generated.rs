@@ -92,7 +92,7 @@ fn marked(text: &str) -> String {
 }
 
 /// The table for a part of the schema, with one line for each field: name, type and meaning,
-/// separated by tabs. The keys inside a field follow it, as `FIELD.KEY`.
+/// separated by tabs. A field's nested keys are listed after that field, as `FIELD.KEY`.
 fn fields(part: &str, schema: &str) -> Result<Vec<String>, String> {
     let schema: Value = serde_json::from_str(schema).map_err(|why| why.to_string())?;
     let definitions = &schema["$defs"];

@@ -1,8 +1,8 @@
 //! Draws a timeline that shows when each resource reached its state, and when `host` blocks ran.
 //! Each node has its own row, called a lane.
 //!
-//! The picture shows the times of the recorded run. When two runs are compared, times are ignored,
-//! but nodes, resources, states and events must match.
+//! The picture shows the times of the recorded run. A comparison of two runs ignores the times. The
+//! nodes, resources, states and events must match.
 
 use std::fmt::Write as _;
 
@@ -16,9 +16,9 @@ const NAMES: f64 = 32.0;
 /// Height of a lane.
 const LANE: f64 = 34.0;
 
-/// Converts the nodes' resource states and the `host` blocks in `events` to the text lines that are
-/// recorded for a timeline. The times in `events` are Unix times in milliseconds. The returned
-/// times are milliseconds since the earliest entry.
+/// Returns the text lines to record for a timeline. They describe the resource states on the nodes,
+/// and the `host` blocks listed in `events`. The times in `events` are Unix times in milliseconds.
+/// The returned times are milliseconds since the earliest entry.
 pub(crate) fn describe(
     statuses: &[(String, Option<Value>)],
     events: &[(u64, String)],

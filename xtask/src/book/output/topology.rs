@@ -52,7 +52,7 @@ impl State {
 
 /// Converts the nodes' statuses to the text lines that are recorded. There is one line for each
 /// node, one for each pair of nodes that cannot reach each other, and one for the leader. A status
-/// is `None` if the node does not run, and null if it runs no agent.
+/// is `None` if the node is not running, and JSON null if the node is running without an agent.
 pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     let mut roles: BTreeMap<&str, &str> = BTreeMap::new();
     let mut leader = None;
@@ -84,8 +84,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     lines
 }
 
-/// Pairs of running nodes that report each other as unreachable. A node that reaches no member at
-/// all is skipped, because its own etcd is not running.
+/// Pairs of running nodes that report each other as unreachable. If a node reaches no member at
+/// all, its own etcd is not running. Such a node is skipped.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();
@@ -102,7 +102,7 @@ fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &st
 }
 
 /// Whether two descriptions show the same nodes in the same roles. They must agree on whether there
-/// is a leader, but not on which node it is, because elections are random.
+/// is a leader. They may name different leaders, because elections are random.
 pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     let plain = |lines: &[String]| -> Vec<String> {
         let short = |line: &String| match line.strip_prefix("leader ") {
@@ -206,7 +206,8 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     svg
 }
 
-/// Whether a node is an etcd member. Members are linked in the picture, spares and clients are not.
+/// Whether a node is an etcd member. The picture draws links between members, but not to spares or
+/// clients.
 fn linked(node: &Node) -> bool {
     matches!(node.role.as_str(), "voter" | "learner")
 }

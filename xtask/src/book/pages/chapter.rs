@@ -16,7 +16,7 @@ use crate::project::CHAPTER_HEADER;
 const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
      commit from which this book was built.\n\n";
 
-/// The inputs for a page besides its chapter.
+/// The inputs that a page needs in addition to its chapter.
 pub(crate) struct Sources<'a> {
     /// The chapter's record.
     pub(crate) record: &'a ChapterRecord,

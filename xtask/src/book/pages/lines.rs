@@ -6,8 +6,8 @@
 const TERMINAL: usize = 80;
 /// The maximum width of a table row that fits on a desktop screen, in characters.
 const ROW: usize = 90;
-/// The maximum hanging indent, in characters. Text that starts further right wraps to the left
-/// margin instead.
+/// The maximum hanging indent, in characters. If text starts further to the right, its continuation
+/// lines begin at the left margin instead.
 const DEEPEST: usize = 60;
 /// The maximum hanging indent that fits on a phone's screen, in characters.
 const NEAR: usize = 18;
@@ -57,7 +57,7 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
     html
 }
 
-/// Whether a command prints a help text, whose lines are filled up to the width of the terminal.
+/// Whether a command prints a help text. Help texts are wrapped at the width of the terminal.
 pub(super) fn is_help(command: &str) -> bool {
     command.split_whitespace().last().is_some_and(|word| ["-h", "--help"].contains(&word))
 }

@@ -65,8 +65,8 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
-            // Lines match even if their spacing differs. Use the new spacing, so that the columns
-            // of a table stay aligned with the replaced lines.
+            // Lines match even if their spacing differs. Use the new spacing, so that the kept rows
+            // of a table line up with the replaced rows.
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }

@@ -1,5 +1,6 @@
-//! Caches which chapters passed. Such a chapter is skipped until its text, its files, the redaction
-//! rules, the programs or the runner change. Without the cache file, all chapters run.
+//! Remembers which chapters passed. Such a chapter is skipped until one of these inputs changes:
+//! its text, its files, the redaction rules, the programs or the runner. Without the cache file,
+//! all chapters run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,14 +12,14 @@ use super::FileRecord;
 use crate::book::chapter::block::{Chapter, Place};
 use crate::book::chapter::digest;
 
-/// Increase this when the runner runs or compares chapters differently.
+/// Increase this after a change to how the runner runs or compares chapters.
 const RUNNER: &str = "1";
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 
-/// The environment variable that identifies the run of `cargo xtask test` that started a command.
-/// The examples are also chapters of the book. With this variable, `book verify` skips the examples
-/// that already passed in the same test run.
+/// This environment variable identifies a run of `cargo xtask test` to the commands that the run
+/// starts. The examples are also chapters of the book, so they would run twice. `book verify` uses
+/// the variable to skip examples that already passed in the same test run.
 pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
 
 /// The results of chapters, by name.
@@ -50,8 +51,8 @@ pub(crate) struct Around {
     pub(crate) toolkit: String,
 }
 
-/// The digest of everything that a chapter depends on. `inputs` maps each path that its `host`
-/// blocks use to the digest of that file.
+/// The digest of everything that a chapter depends on. `inputs` holds the digest of each file that
+/// the chapter's `host` blocks use, keyed by path.
 pub(crate) fn key(
     chapter: &Chapter,
     files: &BTreeMap<String, FileRecord>,
@@ -70,9 +71,9 @@ pub(crate) fn key(
 }
 
 impl Cache {
-    /// Reads the cache file, or returns an empty cache if that fails. In CI, only a file from the
-    /// current run of `cargo xtask test` is used, so that one run never relies on the results of
-    /// another.
+    /// Reads the cache file, or returns an empty cache if that fails. In CI, the file is used only
+    /// if the current run of `cargo xtask test` wrote it. One run therefore never relies on the
+    /// results of another.
     pub(crate) fn load(folder: &Path) -> Cache {
         let test_run = std::env::var(TEST_RUN).ok();
         let text = fs::read_to_string(folder.join(FILE)).unwrap_or_default();

@@ -30,8 +30,8 @@ pub(crate) struct Drift {
     pub(crate) at: At,
     /// The name of the block or file.
     pub(crate) label: String,
-    /// The details that are printed after the label, such as the node, the exit code and the
-    /// duration, or a description of the problem.
+    /// The text that is printed after the label. It either describes the problem or gives details
+    /// such as the node, the exit code and the duration.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,

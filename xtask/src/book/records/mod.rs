@@ -1,8 +1,8 @@
 //! The recorded output of each block, checked in as `book/verified/CHAPTER.json`.
 //!
 //! A record holds no dates, hosts, durations or program digests, because those change with each
-//! run. Keep the fields below in alphabetical order, because they determine the order of the JSON
-//! keys.
+//! run. Keep the struct fields in this file in alphabetical order, because the JSON keys are
+//! written in the same order.
 
 pub(crate) mod bless;
 pub(crate) mod cache;

@@ -271,8 +271,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     assert_eq!(reported.len(), CHANGES);
 }
 
-/// Ten more kinds of changes. Each function makes one change and returns a description of it, and
-/// panics if the change is not reported.
+/// Ten more kinds of changes. Each function makes one change and returns a description of it. The
+/// function panics if the change is not reported.
 mod afterwards {
     use super::*;
     use crate::book::checks::links;
@@ -284,13 +284,13 @@ mod afterwards {
         found.unwrap_or_else(|| panic!("{}: not reported", spot.block().at))
     }
 
-    /// The line of the chapter that expects line `at` of a step's output.
+    /// The position in the chapter of line `at` of a step's expected output.
     fn line(spot: &Spot<'_>, at: usize) -> String {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Selects the first line of each output that has at least `least` lines and no duplicate
-    /// lines.
+    /// Finds the outputs that have `least` or more lines and no duplicate lines. Returns the first
+    /// line of each.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

@@ -23,8 +23,8 @@ pub(crate) fn printed(line: &str) -> String {
         } else if rest.starts_with("{{re:") || rest.starts_with("{{#") {
             ("{", "{{re: [{]}}".to_owned())
         } else if first.is_control() && first != '\t' {
-            // Escape control characters, because they can end a line, and tools treat text that
-            // contains them as binary.
+            // Escape control characters, because they can end a line. They also make tools treat
+            // the text as binary.
             (&rest[..first.len_utf8()], format!("{{{{re: \\x{:02x}}}}}", u32::from(first)))
         } else {
             (&rest[..first.len_utf8()], first.to_string())
@@ -74,7 +74,7 @@ mod tests {
     use crate::book::records::compare::Seen;
     use crate::book::records::{StepRecord, compare};
 
-    /// The text that `bless` writes for a chapter whose first command printed these lines.
+    /// The chapter text that `bless` writes if the first command printed these lines.
     fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),

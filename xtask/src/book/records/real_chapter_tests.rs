@@ -1,5 +1,5 @@
-//! Checks the records of the real chapters: a changed block needs a new record, changed prose does
-//! not.
+//! Checks the records of the real chapters. Editing a block requires a new record, but editing
+//! prose does not.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! Inserts the values that `capture=` extracted into later commands. These values come from program
+//! Inserts captured values into later commands. `capture=` extracts these values from program
 //! output, so the shell must treat them as plain text. For example, it must not run a `$(reboot)`
 //! in a value.
 
@@ -40,8 +40,8 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
 
 /// Replaces each `${NAME}` with text that suits its position in the command. Between single quotes,
 /// the replacement is the escaped `value`, because a shell does not expand variables there. In a
-/// here-document with a quoted delimiter, it is the unescaped `raw`. Elsewhere, it is the shell
-/// variable `variable`.
+/// here-document with a quoted delimiter, the replacement is `raw`, the unescaped value. Elsewhere,
+/// it is the shell variable given in `variable`.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;
@@ -77,8 +77,8 @@ fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) ->
     done
 }
 
-/// Parses the delimiter of a here-document. Also returns whether the delimiter is quoted, which
-/// disables expansion.
+/// Parses the delimiter of a here-document. Also returns whether the delimiter is quoted. A quoted
+/// delimiter disables expansion.
 fn here_document(after: &str) -> Option<(String, bool)> {
     let word = after.trim_start_matches(['-', ' ']);
     let word = word.split(|c: char| c.is_whitespace() || ";|&<>()".contains(c)).next()?;

@@ -15,8 +15,8 @@ use crate::book::chapter::block::{Action, Chapter, Place};
 /// Flags whose value is a file or folder that the command writes.
 const WRITTEN: [&str; 5] = ["--out", "--junit", "--pictures", "--history", "--report"];
 
-/// The arguments of `host` blocks that may be input paths. Files that an earlier command of the
-/// chapter wrote are excluded.
+/// The arguments of `host` blocks that may be input paths. Excludes files that were written by an
+/// earlier command of the chapter.
 fn named(chapter: &Chapter) -> BTreeSet<String> {
     let (mut read, mut written) = (BTreeSet::new(), BTreeSet::new());
     for block in chapter.blocks.iter().filter(|block| block.place == Place::Host) {
@@ -64,8 +64,8 @@ pub(crate) fn digests(chapter: &Chapter, root: &Path) -> BTreeMap<String, String
     named(chapter).into_iter().filter_map(there).collect()
 }
 
-/// Hashes a file with its mode, or all files in a folder with their names. Skips devices, which can
-/// be endless.
+/// Hashes a file and its mode. For a folder, hashes all its files and their names. Skips devices,
+/// which can be endless.
 fn add(path: &Path, digest: &mut Sha256) -> io::Result<()> {
     let about = fs::metadata(path)?;
     if !(about.is_dir() || about.is_file()) {
@@ -88,7 +88,7 @@ fn add(path: &Path, digest: &mut Sha256) -> io::Result<()> {
     let entries = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path()));
     let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
     entries.sort();
-    // Links are followed, as `cluster cp` does. Links to a parent folder are skipped, because they
+    // Links are followed, as in `cluster cp`. Links to a parent folder are skipped, because they
     // would cause endless recursion.
     let own = fs::canonicalize(path)?;
     let below = |entry: &&PathBuf| fs::canonicalize(entry).is_ok_and(|to| !own.starts_with(to));

@@ -36,14 +36,14 @@ const ASK: Duration = Duration::from_secs(10);
 /// How long the cluster's state must stay unchanged before it is drawn. This must be longer than
 /// the interval of the members' health checks, which is one second.
 const SETTLED: Duration = Duration::from_secs(2);
-/// After this time, the runner draws the cluster even if it still changes.
+/// After this time, the runner draws the cluster even if the cluster's state is still changing.
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two status queries while the runner waits to draw a cluster.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
 /// The maximum share of redacted output. A block that prints mostly placeholders proves nothing.
 const MAX_REDACTED_PERCENT: usize = 40;
 
-/// The inputs of a run besides the chapter and its cluster.
+/// The inputs that a run needs in addition to the chapter and its cluster.
 pub(crate) struct Run<'a> {
     /// Redaction rules.
     pub(crate) rules: &'a Rules,
@@ -78,7 +78,7 @@ pub(crate) struct Left {
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
     /// The visible `host` blocks that have run so far. Timelines show them as events. Each entry
-    /// has the block's start as Unix time in milliseconds.
+    /// holds the time at which the block started, as Unix time in milliseconds.
     events: Vec<(u64, String)>,
 }
 
@@ -392,8 +392,8 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// The status of each agent on the block's nodes. It is null if a node runs no agent, and
-    /// `None` if the node does not run.
+    /// The status of each agent on the block's nodes. A status is `None` if the node is not
+    /// running, and JSON null if the node is running without an agent.
     fn statuses(&self, block: &Block) -> Vec<(String, Option<serde_json::Value>)> {
         let ask = |node: String| {
             let output = self.stage.exec(&node, STATUS, Duration::from_secs(10));
@@ -404,8 +404,8 @@ impl Player<'_> {
         self.nodes(block).into_iter().map(ask).collect()
     }
 
-    /// Describes the cluster's topology for the record. Waits until the topology has not changed
-    /// for [`SETTLED`], but not longer than [`UNSETTLED`].
+    /// Describes the cluster's topology for the record. Waits until the topology has been stable
+    /// for [`SETTLED`]. The wait lasts at most [`UNSETTLED`].
     fn settled(&self, block: &Block) -> Vec<String> {
         let look = || topology::describe(&self.statuses(block));
         let mut lines = look();

@@ -8,9 +8,9 @@ use std::thread;
 /// nearly halve the total time, even on two cores.
 pub(crate) const JOBS: u8 = 2;
 
-/// Processes all `pages`, `jobs` at a time, and returns the results in the order of `pages`. After
-/// an error, no further page is started. If several pages fail, the function returns the error of
-/// the earliest page in the list.
+/// Processes all `pages` with `jobs` parallel jobs. Returns the results in the order of `pages`.
+/// After an error, no further page is started. If several pages fail, the function returns the
+/// error of the earliest page in the list.
 pub(crate) fn each<P: Sync, T: Send>(
     pages: &[P],
     jobs: u8,

@@ -132,8 +132,8 @@ impl Rules {
                 let name = memory.name(rule, value.as_str());
                 let after = &piece[value.end()..];
                 result.push_str(&name);
-                // Numbered values occur in tables, so pad the placeholder to keep the next column
-                // aligned.
+                // Numbered placeholders can appear in tables. Pad the placeholder to keep the next
+                // column aligned.
                 if rule.numbered && after.starts_with("  ") {
                     let gap = value.as_str().chars().count().saturating_sub(name.len());
                     result.push_str(&" ".repeat(gap));

@@ -1,4 +1,5 @@
-//! The cluster that a chapter runs on. Either the runner or the chapter's own commands create it.
+//! The cluster that a chapter runs on. It is created either by the runner or by the chapter's own
+//! commands.
 //!
 //! In output, a [`Stage`] replaces the cluster's real name and addresses with fixed values, so that
 //! the records are the same on every machine. In commands, it replaces the fixed addresses with the
@@ -56,8 +57,8 @@ pub(crate) struct Real {
     /// The folder of the project, where host blocks run.
     root: PathBuf,
     /// The address prefix of the nodes, such as `10.91.7.`. If the runner creates the cluster, the
-    /// prefix is known immediately. Otherwise, it is read from the first command output that shows
-    /// the network.
+    /// prefix is known immediately. Otherwise, the prefix is read from the output of the first
+    /// command that prints the network.
     subnet: Mutex<Option<String>>,
 }
 
@@ -143,8 +144,8 @@ impl Stage for Real {
     }
 }
 
-/// Replaces the cluster name `own` with the default name. Also removes the `--name` flag, which the
-/// default name does not need.
+/// Replaces the cluster name `own` with the default name. Also removes the `--name` flag, because a
+/// cluster with the default name does not need it.
 fn as_usual(text: &str, own: &str) -> String {
     let text = text.replace(&format!(" --name {own}"), "");
     text.replace(own, BOOK_NAME)
@@ -219,8 +220,8 @@ pub(crate) fn run_self(
         .process_group(0)
         .spawn()?;
     let acting = Acting::new(child.id());
-    // The reading thread ends when the last writer closes the pipe, at the latest when the child is
-    // killed.
+    // The reading thread ends when the last writer closes the pipe. At the latest, this happens
+    // when the child is killed.
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut bytes = Vec::new();

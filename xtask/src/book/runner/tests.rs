@@ -24,7 +24,8 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// A substring that selects commands, and the results that successive calls return.
+/// A substring that selects commands, paired with the results for successive calls of those
+/// commands.
 type Answers = (String, Vec<(i64, String)>);
 
 /// A fake cluster that logs all commands and returns prepared results in order. The last result is

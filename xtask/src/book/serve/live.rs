@@ -28,7 +28,8 @@ use crate::lab;
 
 /// Serves the pages and reruns edited blocks until the process ends.
 pub(crate) fn run(library: &Library, args: &Build, address: &str) -> anyhow::Result<ExitCode> {
-    // Watch before the pages are built, so that files saved during the build count as edits.
+    // Start watching before the pages are built, so that saving a file during the build counts as
+    // an edit.
     let changes = watch(library)?;
     let known = texts(library, library.pages()?);
     let code = build::run(library, args)?;
@@ -51,7 +52,7 @@ pub(crate) fn run(library: &Library, args: &Build, address: &str) -> anyhow::Res
     })
 }
 
-/// Watches every file below the chapters and examples for writes.
+/// Watches for writes to any file in the chapter and example folders.
 fn watch(library: &Library) -> anyhow::Result<Inotify> {
     let changes = Inotify::init(InitFlags::IN_CLOEXEC)?;
     let roots = [library.folder().join("src"), library.root().join("examples")];
@@ -109,8 +110,8 @@ fn follow(
     }
 }
 
-/// Marks a chapter that was edited while it ran. Its text is cleared, so that it differs from any
-/// later text and the chapter runs again.
+/// Marks a chapter that was edited while it ran, by clearing the stored copy of its text. The empty
+/// copy differs from any later text, so the chapter runs again.
 fn unread((mut page, files): Text) -> Text {
     page.chapter.source.lines.clear();
     (page, files)
@@ -291,8 +292,8 @@ impl Author<'_> {
 }
 
 /// The position of the first block that must run again. A block must run again if it differs from
-/// its record or if its file has changed. It must also run again if an earlier code block was
-/// added, edited or removed. If no block must run, returns the total number of blocks.
+/// its record, or if it shows a file that has changed. It must also run again if an earlier code
+/// block was added, edited or removed. If no block must run, returns the total number of blocks.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

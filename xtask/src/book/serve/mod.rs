@@ -15,7 +15,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest time between two event-stream messages to a browser tab.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Longest first line of a request. Browsers send far less.
+/// The maximum length of a request's first line. Browsers send far shorter lines.
 const MAX_LINE: u64 = 8 * 1024;
 
 /// The maximum number of open connections. A single browser needs fewer.

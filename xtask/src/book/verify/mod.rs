@@ -154,8 +154,8 @@ pub(crate) fn verify(
 ) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     if let Some(file) = &options.junit {
-        // Check that the JUnit file is writable before the chapters run for minutes. Do not
-        // truncate it, so that the old results stay until there are new ones.
+        // Check now that the JUnit file is writable, because running the chapters takes minutes. Do
+        // not truncate it, so that the old results stay until there are new ones.
         let opened = fs::OpenOptions::new().create(true).append(true).open(file);
         opened.with_context(|| format!("cannot write {}", file.display()))?;
     }
@@ -199,7 +199,8 @@ pub(crate) fn verify(
     let memory = memory.into_inner().unwrap_or_else(PoisonError::into_inner);
     memory.cache.save(library.work());
     let here = all.iter().all(|played| played.lacking.is_none());
-    // Fail in CI, whose machines are meant to support every chapter.
+    // In CI, a chapter that cannot run is a failure, because CI machines are meant to support every
+    // chapter.
     if !here && std::env::var_os("CI").is_some() {
         eprintln!("error: this machine cannot run some chapters, but in CI all chapters must run");
         good = false;
@@ -529,8 +530,8 @@ pub(crate) fn accept(
     for (path, new) in &texts {
         library.write(path, new)?;
     }
-    // The edits changed line numbers and digests, so reload the chapter before comparing and
-    // recording it.
+    // The edits have changed the line numbers and digests, so reload the chapter before comparing
+    // and recording it.
     let pages = reload()?;
     let Some(page) = pages.iter().find(|page| page.chapter.name == chapter.name) else {
         return Ok(false);

@@ -12,7 +12,8 @@ use crate::book::records::compare::Drift;
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that differ from the text, the record or the file that they show.
+    /// Blocks that differ from the chapter's text, from their record, or from the file that they
+    /// show.
     drifted: usize,
     /// Blocks that ran without a difference.
     matched: usize,

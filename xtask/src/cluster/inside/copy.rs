@@ -54,7 +54,8 @@ pub(crate) async fn copy(
             Ok(vec![format!("{node}:{from} to {}", to.display())])
         }
         (End::There(source, from), End::There(node, to)) => {
-            // Only this user can read the directory, because the file may be a join token.
+            // Make the directory readable only by this user, because the copied file may be a join
+            // token.
             let private = std::fs::Permissions::from_mode(0o700);
             let folder = tempfile::Builder::new().permissions(private).tempdir()?;
             let name = Path::new(&from).file_name().unwrap_or("copy".as_ref());
@@ -147,10 +148,10 @@ fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     Ok(files)
 }
 
-/// Writes a file in a node. Programs in the node see either the old or the new content, never a
-/// part of it, because the file is written under a temporary name and then renamed. In a stopped
+/// Writes a file in a node. The file is written under a temporary name and then renamed. Programs
+/// in the node therefore see either the old or the new content, never a partial file. In a stopped
 /// node, the file is written directly: renaming is not possible there, and no program can be
-/// reading it.
+/// reading the file.
 pub(crate) async fn put(
     engine: &Engine,
     node: &Container,
@@ -171,7 +172,7 @@ pub(crate) async fn put(
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
     // Upload the file directly if the node is stopped or is a plain process. A plain process keeps
-    // its files on this machine, where the upload replaces them in one step.
+    // its files on this machine, and a local upload replaces a file in one step.
     if node.state != State::Running || engine.is_local() {
         let entries = entries(path, bytes, mode);
         return Ok(engine.upload(&node.id, "/", &entries).await?);

@@ -24,8 +24,9 @@ const LIMIT: Duration = Duration::from_secs(3600);
 const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
-/// Maximum size of a directory that is copied to a node. It is higher than the size limit of a
-/// deploy, so that `quorate deploy` can report which files are too large.
+/// Maximum size of a directory that is copied to a node. This maximum is higher than the size limit
+/// of a deploy. An oversized directory therefore still reaches `quorate deploy`, which reports the
+/// files that are too large.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A directory that has been read into memory, to be copied to a node.
@@ -128,8 +129,8 @@ pub(crate) async fn deploy(
 
 /// Creates an empty directory in a node, and returns its path.
 async fn create(engine: &Engine, id: &str) -> anyhow::Result<String> {
-    // Avoid `/tmp`, which nodes share if they are plain processes. Each node has its own
-    // configuration directory.
+    // Avoid `/tmp`, because nodes that are plain processes all share that directory. Each node has
+    // its own configuration directory.
     let words = ["mktemp", "-d", &format!("{CONFIGURATION}/deploy.XXXXXX")].map(str::to_owned);
     let output = command::program(engine, id, &words, MOVE).await?;
     match (output.exit, output.lines.as_slice()) {

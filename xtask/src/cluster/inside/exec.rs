@@ -94,7 +94,7 @@ fn print(global: &Global, done: &[(&str, Output)], several: bool) {
 }
 
 /// The exit code of `cluster exec`. With one node, it is the command's own exit code. With several
-/// nodes, it says whether the command failed on none, some or all of them.
+/// nodes, the code says whether the command failed on no node, on some nodes or on all nodes.
 fn code(codes: &[i64]) -> u8 {
     let failed = codes.iter().filter(|code| **code != 0).count();
     match codes {

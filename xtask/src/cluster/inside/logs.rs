@@ -95,8 +95,8 @@ async fn read(
 ) -> Answer<()> {
     let mut last = String::new();
     loop {
-        // The engine accepts `since` only in whole seconds, so it repeats some lines. Skip the
-        // repeated lines.
+        // The engine accepts `since` only in whole seconds, so a new request returns some lines a
+        // second time. Skip the repeated lines.
         let known = std::mem::take(&mut last);
         let mut lines = std::pin::pin!(engine.logs(id, follow, since));
         while let Some(line) = lines.next().await {

@@ -65,7 +65,7 @@ pub(crate) async fn shell(
     }
     let shell = || match engine.is_local() {
         true => vec!["/bin/sh".to_owned()],
-        // Start in the home folder, where the commands of the book run too.
+        // Start in the home folder, as the book's commands do.
         false => ["/bin/sh", "-c", "cd; exec /bin/sh"].map(str::to_owned).to_vec(),
     };
     let request = ExecRequest {

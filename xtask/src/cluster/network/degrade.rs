@@ -1,8 +1,8 @@
 //! `cluster loss`, `delay` and `rate`: degrades a node's network, measures the result, and undoes
 //! the change if the result does not match the request.
 //!
-//! The fault is recorded in the labels of a volume first, so that it can be applied again whenever
-//! the node starts.
+//! The command first records the fault in the labels of a volume, so that the fault can be applied
+//! again whenever the node starts.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -27,8 +27,9 @@ const TRIED: usize = 3;
 /// with the nodes in `to`.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist. Also fails, and undoes the fault, if the kernel
-/// does not support the fault or the measured effect differs from the request.
+/// Fails if the cluster or a node does not exist. Also fails if the kernel does not support the
+/// fault, or if the measured effect differs from the request. In these two cases, the fault is
+/// undone.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -96,7 +97,7 @@ impl Scene<'_> {
     }
 
     /// Records a fault, applies it and measures it. After an error or an interrupt, the caller has
-    /// to undo it.
+    /// to undo the fault.
     async fn wear(&self, new: &Wear, tools: &str, stop: &Stop) -> anyhow::Result<Option<Shown>> {
         let (held, over) = self.wears();
         let (old, mut all): (Vec<Wear>, Vec<Wear>) =
@@ -164,8 +165,7 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // List the containers again, so that timer containers that were just started are removed
-        // too.
+        // List the containers again, so that newly started timer containers are removed too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;
@@ -182,7 +182,8 @@ impl Scene<'_> {
         }
         let script = network_faults::script(node, all, &self.place);
         let (code, lines) = self.engine.help(&helper(script, "")).await?;
-        // Report only the first line. The other lines of `nft` just mark the position of the error.
+        // Report only the first line. The rest of the output from `nft` just marks the position of
+        // the error.
         anyhow::ensure!(code == 0, "{}", lines.first().map_or("no reason", String::as_str));
         let late = network_faults::late(node, all)
             .filter(|_| lines.iter().any(|l| l == network_faults::BY_SHIM));

@@ -146,8 +146,7 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // List the containers again, so that timer containers that were just started are removed
-        // too.
+        // List the containers again, so that newly started timer containers are removed too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;
@@ -164,8 +163,8 @@ impl<'a> Scene<'a> {
             let timer = self.engine.start_helper(&helper(script, &host)).await;
             timer.map(drop).map_err(|failure| impossible(&failure.to_string()))
         };
-        // A timer removes each cut when it expires. Start the timer first, so that the cut ends
-        // even if this command is killed.
+        // When a cut expires, a timer removes it. Start the timer first, so that the cut ends even
+        // if this command is killed.
         let start = Instant::now();
         start_timer(self.now).await?;
         let script = cuts::script(node, wanted, &self.place);
@@ -233,8 +232,9 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// The cluster or a node does not exist, a side is empty, or a node is on both sides. Also fails,
-/// and undoes the cut, if this machine does not support the cut or the cut has no effect.
+/// The cluster or a node does not exist, a side is empty, or a node is on both sides. Also fails if
+/// this machine does not support the cut, or if the cut has no effect. In these two cases, the cut
+/// is undone.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,
@@ -390,7 +390,7 @@ pub(crate) async fn heal(
     Ok(entries)
 }
 
-/// Restores the recorded cuts of restarted nodes, because their routes are lost.
+/// Restores the recorded cuts of restarted nodes, because a node loses its routes when it restarts.
 ///
 /// # Errors
 /// The cluster does not exist, or a cut cannot be restored.
@@ -472,8 +472,8 @@ pub(crate) async fn faults(engine: &Engine, cluster: &str, json: bool) -> anyhow
 }
 
 impl Scene<'_> {
-    /// Records cuts, applies them and probes them. Undoes them if a probe gets through or if the
-    /// command is interrupted.
+    /// Records the cuts, applies them and probes them. Undoes the cuts if a probe gets through or
+    /// if the command is interrupted.
     async fn cut(
         &self,
         pairs: Vec<(u8, u8)>,

@@ -50,8 +50,8 @@ pub(crate) async fn startable(
 }
 
 impl Scene<'_> {
-    /// Disconnects the nodes in the first group of each pair in `sides`, and checks that they can
-    /// reach no other node.
+    /// `sides` holds pairs of node groups. Disconnects the first group of each pair, and checks
+    /// that its nodes cannot reach any other node.
     pub(crate) async fn unplug(
         &self,
         pairs: &[(u8, u8)],
@@ -141,8 +141,8 @@ impl Scene<'_> {
             if let Some(node) = self.node(cut.node)
                 && !self.engine.plugged(&node.id).await?
             {
-                // The engine cannot assign the address while the node has routes that block its
-                // peers, so remove those routes first.
+                // First remove the routes that block the node's peers. While they exist, the engine
+                // cannot assign the node's address.
                 self.apply(&BTreeSet::from([cut.node]), &BTreeSet::new()).await?;
                 let end = (self.place.address(cut.node), host.clone());
                 self.engine.plug_in(&node.id, self.network(), end).await?;

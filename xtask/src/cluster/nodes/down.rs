@@ -66,7 +66,7 @@ pub(crate) async fn down_all(
     whole(&left)
 }
 
-/// Removes a cluster. Returns whether it existed, and adds the objects that could not be removed to
+/// Removes a cluster. Returns whether it existed. If an object cannot be removed, it is added to
 /// `left`.
 async fn one(
     engine: &Engine,
@@ -96,7 +96,7 @@ async fn one(
 /// Removes all listed objects.
 ///
 /// # Errors
-/// Some objects could not be removed. The error names each with its reason.
+/// Some objects could not be removed. The error names each object and gives the reason.
 pub(crate) async fn remove(engine: &Engine, listed: &Listed) -> anyhow::Result<Removed> {
     let mut left = Vec::new();
     let removed = take(engine, listed, &mut left).await;
@@ -146,7 +146,8 @@ fn whole(left: &[String]) -> anyhow::Result<ExitCode> {
     Err(Exit::error(Exit::PARTIAL, text))
 }
 
-/// `cluster gc`: removes old images, and clusters that were left behind when a command was killed.
+/// `cluster gc`: removes old images. It also removes the clusters that a killed command left
+/// behind.
 pub(crate) async fn collect(
     engines: &[Engine],
     older_than: std::time::Duration,

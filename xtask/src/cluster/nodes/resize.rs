@@ -151,8 +151,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes the desired number of voters so that the `added` new nodes become voters too. `None` if
-/// the current setting is already large enough.
+/// Computes how high the desired number of voters must be for the new nodes to vote too. `added` is
+/// the number of new nodes. `None` if the current setting is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster
@@ -248,7 +248,8 @@ pub(crate) async fn remove(
             leave(engine, cluster, host, container).await?;
         }
         drop(lock);
-        // Heal the network partitions that involve this node before its address is released.
+        // Before this node's address is released, heal the network partitions that involve the
+        // node.
         partition::heal(engine, cluster, std::slice::from_ref(host), &Ui::new(true, true)).await?;
         engine.remove_container(&container.id).await?;
         engine.remove_volume(&names::state(cluster, host)).await?;

@@ -1,5 +1,5 @@
-//! `cluster snapshot save` and `restore`: saves the store of a cluster to a file, and creates a new
-//! cluster from it. The new cluster needs an unused name.
+//! `cluster snapshot save` and `restore`: `save` writes the store of a cluster to a file, and
+//! `restore` creates a new cluster from that file. The new cluster needs an unused name.
 
 use std::collections::BTreeMap;
 use std::path::Path;

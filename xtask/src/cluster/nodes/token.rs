@@ -1,4 +1,5 @@
-//! Gets a join token from a running node. All nodes that one command creates share this token.
+//! Gets a join token from a running node. A command uses the same token for all nodes that it
+//! creates.
 
 use std::time::Duration;
 

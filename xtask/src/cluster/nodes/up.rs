@@ -25,11 +25,11 @@ use crate::paths::Exit;
 use crate::project::TOKEN;
 use crate::ui::{Phase, Ui};
 
-/// Time between two queries of each node's agent while the cluster forms. Polling is necessary,
-/// because the agent's socket is inside the node. Each query runs one command in the node and takes
-/// about 65 ms. Querying three nodes five times a second needs much less than one core.
+/// How often each node's agent is queried while the cluster forms. Polling is necessary, because
+/// the agent's socket is inside the node. Each query runs one command in the node and takes about
+/// 65 ms. Querying three nodes five times a second needs much less than one core.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// How many lines from the end of a node's log an error message shows.
+/// An error message shows this many lines from the end of a node's log.
 const LAST_LINES: usize = 12;
 
 /// The options of `up`.
@@ -340,8 +340,8 @@ impl<'a> Run<'a> {
         }
         let id = match self.engine.create_container(&spec).await {
             Ok(id) => id,
-            // Another user may be running `up` with the same cluster name, because the lock
-            // excludes only processes of the same user.
+            // The lock excludes only this user's own processes, so another user may be running `up`
+            // with the same cluster name.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 let text = format!(
                     "container {} was created by another program in the meantime. Wait, or use \
@@ -440,7 +440,7 @@ impl<'a> Run<'a> {
     }
 
     /// Writes the log of each node into a file of the folder. Skips logs that cannot be read or
-    /// written, so that such an error does not hide why `up` failed.
+    /// written. Otherwise, an error about a log would hide why `up` failed.
     async fn keep_logs(&self, folder: &Path) {
         let Ok(ours) = find::cluster(self.engine, &self.wanted.cluster).await else { return };
         if std::fs::create_dir_all(folder).is_err() {

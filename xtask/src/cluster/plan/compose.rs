@@ -1,5 +1,5 @@
-//! Writes Compose files that start the same clusters as `cluster up`, for people who have Compose
-//! but not Rust.
+//! Writes Compose files for people who have Compose but not Rust. The files start the same clusters
+//! as `cluster up`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,8 @@ struct Preset {
     /// Whether nodes may change their own network settings. The toolkit does not manage Compose
     /// clusters, so users need this permission to inject network faults from inside a node.
     faults: bool,
-    /// The subnet and ports of the cluster. They differ from those that `up` tries first.
+    /// The subnet and ports of the cluster. `up` starts its search at a different subnet and
+    /// different ports.
     place: Place,
 }
 

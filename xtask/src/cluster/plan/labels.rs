@@ -20,8 +20,8 @@ pub(crate) use crate::image::IMAGE_KEY;
 pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// Whether the cluster belongs to a user (`keep`) or is temporary (`book`); see [`Lease`].
 pub(crate) const LEASE: &str = "dev.quorate.lease";
-/// When the object was created, in seconds of Unix time. The creation times that container engines
-/// report for networks and volumes are not usable, so the toolkit stores its own.
+/// When the object was created, in seconds of Unix time. The toolkit stores this time itself,
+/// because container engines report no usable creation time for networks and volumes.
 pub(crate) const MADE: &str = "dev.quorate.made";
 /// Network label: the first published port of the cluster.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
@@ -38,7 +38,8 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// Network label: the processor time of each node, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// Label of a volume that records a cut: the peer that the node in [`NODE`] cannot reach.
+/// Label of a volume that records a cut: the peer that is unreachable from the node named in
+/// [`NODE`].
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// Label of a volume that records a cut: `drop`, `reject` or `unplug`.
 pub(crate) const MODE: &str = "dev.quorate.mode";

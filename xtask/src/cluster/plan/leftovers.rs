@@ -7,8 +7,8 @@ use super::labels::{Lease, Owner};
 use super::{Listed, labels};
 use crate::engine::Labels;
 
-/// The minimum age at which an object counts as a leftover. It applies only if the toolkit cannot
-/// check whether the object's creator still runs.
+/// The minimum age at which an object counts as a leftover. Normally, the toolkit checks whether
+/// the object's creator still runs. The age matters only if that check is impossible.
 pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 
 /// Whether the process that created an object is still running.

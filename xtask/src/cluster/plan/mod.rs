@@ -29,7 +29,7 @@ pub(crate) struct Listed {
 }
 
 impl Listed {
-    /// The objects whose labels name this cluster.
+    /// The objects that have this cluster's name in their labels.
     pub(crate) fn of(&self, cluster: &str) -> Listed {
         let ours = |labels: &crate::engine::Labels| labels::get(labels, labels::CLUSTER) == cluster;
         Listed {
@@ -100,7 +100,8 @@ impl Listed {
     pub(crate) fn voters(&self) -> usize {
         let said = self.networks.first().and_then(|n| n.labels.get(labels::VOTERS)?.parse().ok());
         let marked = |c: &&Container| labels::get(&c.labels, labels::ROLE) == "voter";
-        // Fall back to counting containers, because networks of older versions lack this label.
+        // Fall back to counting containers, because older versions of the toolkit did not put this
+        // label on the network.
         said.unwrap_or_else(|| self.containers.iter().filter(marked).count())
     }
 

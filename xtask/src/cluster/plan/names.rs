@@ -79,8 +79,8 @@ pub(crate) fn no_node(cluster: &str, node: &str, there: &[String]) -> anyhow::Er
     Exit::error(Exit::ABSENT, text)
 }
 
-/// Hashes a cluster name to one byte, which determines where the search for a free subnet and ports
-/// starts.
+/// Hashes a cluster name to one byte. This byte sets the starting point of the search for a free
+/// subnet and free ports.
 pub(crate) fn hash(name: &str) -> u8 {
     use sha2::{Digest, Sha256};
     Sha256::digest(name.as_bytes())[0]

@@ -24,7 +24,7 @@ const SHIM: &str = "/usr/sbin/netshim";
 /// The nftables table for delayed packets. Packet loss has its own table, so that the two faults
 /// can change independently.
 const LATE: &str = "quorate-late";
-/// The line that [`script`] prints if `netshim` must be started to delay the packets.
+/// [`script`] prints this line if `netshim` must be started to delay the packets.
 pub(crate) const BY_SHIM: &str = "by netshim";
 /// The line that `netshim` prints when it is ready to delay packets.
 pub(crate) const READY: &str = "ready";
@@ -250,10 +250,10 @@ pub(crate) fn late(node: u8, all: &[Wear]) -> Option<&Wear> {
     all.iter().find(|wear| wear.node == node && matches!(wear.kind, Kind::Delay(..)))
 }
 
-/// The script that delays a node's packets with `netshim`. A helper container runs it as long as
-/// the fault lasts. The script delays incoming packets, because holding back outgoing packets would
-/// make the sender slow down. After an error, the helper stays alive for 5 seconds, so that its
-/// output can be read.
+/// The script that delays a node's packets with `netshim`. A helper container runs the script as
+/// long as the fault lasts. The script delays incoming packets, because holding back outgoing
+/// packets would make the sender slow down. After an error, the helper stays alive for 5 seconds,
+/// so that its output can be read.
 pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
     let Kind::Delay(ms, jitter) = wear.kind else { return None };
     let seconds = wear.until.map_or(0, |until| until.saturating_sub(now).max(1));
@@ -296,7 +296,7 @@ pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<S
             at = end;
         }
         let left: Vec<Wear> = all.iter().filter(|wear| wear.holds(end)).cloned().collect();
-        // Each script runs in its own shell, so that an error does not stop the later ones.
+        // Each script runs in its own shell, so that an error does not stop the later scripts.
         parts.push(format!("({})", script(node, &left, place)));
     }
     (!parts.is_empty()).then(|| parts.join("; "))

@@ -86,8 +86,8 @@ impl Wanted {
         spec
     }
 
-    /// The digest of the network's settings, for its label. It does not include the subnet, because
-    /// any free subnet is suitable.
+    /// The digest of the network's settings, for its label. The digest leaves out the subnet,
+    /// because any free subnet is suitable.
     pub(crate) fn network_digest(&self) -> String {
         digest(&(self.internal, self.lease.as_str()))
     }
@@ -124,8 +124,8 @@ impl Wanted {
         }
     }
 
-    /// The digest of a node's settings, for its label. It does not include the seeds, because they
-    /// can differ when the node is recreated. It also leaves out the image, which has its own
+    /// The digest of a node's settings, for its label. The digest leaves out the seeds, because
+    /// they can differ when the node is recreated. It also leaves out the image, which has its own
     /// label.
     pub(crate) fn node_digest(&self, number: u8, place: &Place) -> String {
         let base = digest(&(

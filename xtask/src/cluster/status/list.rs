@@ -131,7 +131,8 @@ fn row(name: &str, ours: &Listed) -> Row {
     }
 }
 
-/// Containers of our image that Compose or a person created. They are listed but never changed.
+/// Containers that use our image but were created by Compose or by a person. They are listed but
+/// never changed.
 fn foreign(listed: &Listed) -> Vec<Row> {
     const PROJECT: &str = "com.docker.compose.project";
     let mut rows: Vec<Row> = Vec::new();

@@ -15,8 +15,8 @@ use crate::project::{STATE, STATUS};
 /// Time limit for the answer of an agent.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// The shell command that prints how many processes of a node were killed because memory ran out.
-/// Supports both versions of cgroups.
+/// The shell command that prints the number of out-of-memory kills in a node. It supports both
+/// versions of cgroups.
 const KILLED: &str = "cd /sys/fs/cgroup; \
     grep -h '^oom_kill ' memory.events memory/memory.oom_control 2>/dev/null; true";
 
@@ -49,9 +49,9 @@ async fn fill(engine: &Engine, node: &mut Node) {
     }
 }
 
-/// The status of a running node's agent, or null if none answers. Also returns whether the OOM
-/// killer has killed any process in the node. The container engine reports such a kill only for the
-/// main process.
+/// The status of the agent in a running node, or null if no agent answers. Also returns whether the
+/// OOM killer has killed any process in the node. The container engine reports such a kill only for
+/// the main process.
 async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
     let killed = match engine.is_local() {
         // Skip the OOM check: nodes that are plain processes have no memory limit, and the cgroup

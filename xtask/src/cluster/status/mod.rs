@@ -137,8 +137,8 @@ impl View {
 
     /// The number of voters that the cluster will reach. Agents keep this number odd, because an
     /// even number does not improve the failure tolerance. If the desired size is even, one member
-    /// therefore stays a learner. The number of voters can still become even when members leave,
-    /// because agents do not demote a voter in that case.
+    /// therefore stays a learner. When members leave, the cluster can still end up with an even
+    /// number of voters, because agents do not demote a voter in that case.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -150,8 +150,8 @@ impl View {
         format!("{} of {}", self.voting(), counted(self.target(), "voter"))
     }
 
-    /// The desired size, limited by the number of nodes. If no agent reports a desired size, this
-    /// is the number of voters that the cluster was created with.
+    /// The desired size, limited by the number of nodes. If no agent reports a desired size,
+    /// returns the number of voters that the cluster was created with.
     fn wanted(&self) -> usize {
         self.desired().map_or(self.voters, |said| said.min(self.nodes.len()))
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{Node, View};
 
-/// The columns of the table of nodes and their widths.
+/// The title and width of each column in the table of nodes.
 const COLUMNS: [(&str, Constraint); 8] = [
     ("NODE", Constraint::Length(4)),
     ("ROLE", Constraint::Length(10)),

@@ -63,8 +63,8 @@ impl Node {
         Ok(fs::write(self.disk().join(path), text)?)
     }
 
-    /// Replaces a folder of the node with a link to a folder outside it. The content is then kept
-    /// when the node is removed.
+    /// Replaces one of the node's folders with a link to a folder outside the node. The content is
+    /// then kept when the node is removed.
     pub(super) fn keep(&self, place: &Path, folder: &str) -> Answer<()> {
         fs::create_dir_all(place)?;
         fs::set_permissions(place, Permissions::from_mode(0o700))?;

@@ -113,7 +113,8 @@ impl Local {
         }
     }
 
-    /// The resources of this machine. The local engine cannot limit how much of them a node uses.
+    /// The resources of this machine. The local engine cannot limit a node's use of these
+    /// resources.
     pub(crate) fn machine(&self) -> Machine {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -134,7 +135,7 @@ impl Local {
         let mut all = Vec::new();
         for name in names(&self.root.join("nodes"))? {
             let node = self.node(&name);
-            // A node without a record is being created or removed.
+            // If a node has no record, it is being created or removed right now.
             let Some(made) = read::<Made>(&node.record())? else { continue };
             all.push(Container {
                 id: name.clone(),

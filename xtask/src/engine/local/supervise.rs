@@ -1,5 +1,5 @@
-//! The parent of a node's main process. It adds time stamps to the process's output, forwards
-//! signals and records the exit code, as an init process does in a container.
+//! The parent of a node's main process. This parent adds time stamps to the main process's output.
+//! It also forwards signals and records the exit code, as an init process does in a container.
 
 use std::fs::{self, File};
 use std::io::Write;

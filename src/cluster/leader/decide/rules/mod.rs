@@ -118,9 +118,9 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
     if learner.stable { promote_if_possible(seen) } else { None }
 }
 
-/// Rule 6: in a cluster of two hosts, the second host becomes a learner. The rule also removes a
-/// learner if the cluster already has its desired size, unless the learner is about to replace a
-/// voter. The host of a removed learner becomes a spare again.
+/// Rule 6: in a cluster of two hosts, the second host becomes a learner. If the cluster already has
+/// its desired size, the rule removes a learner. A learner that is about to replace a voter stays.
+/// The host of a removed learner becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {

@@ -282,8 +282,8 @@ fn check_gain(seen: &DecisionInput, id: u64) {
     }
 }
 
-/// Checks that a shrinking cluster does not remove a zone's last voter if it can remove a voter
-/// from another zone instead.
+/// Checks that a shrinking cluster keeps the last voter of a zone, as long as a voter from another
+/// zone can be removed instead.
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;
@@ -306,8 +306,8 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // `promoted` predicts the state after a promotion. The predicted state and the real state
-        // must select the same spare as the next learner.
+        // `promoted` predicts the state after a promotion. The next learner must be the same spare
+        // in the predicted state and in the real state.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }

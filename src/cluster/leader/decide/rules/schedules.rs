@@ -1,6 +1,6 @@
-//! Tests the decisions on the cluster model with random sequences of events, called histories.
-//! Hosts die and return, ask to leave, or are added manually. Membership changes get stuck, are
-//! cancelled, or succeed although etcd's response is lost.
+//! Tests the decisions by running random sequences of events on the cluster model. Such a sequence
+//! is called a history. Hosts die and return, ask to leave, or are added manually. A membership
+//! change can get stuck or be cancelled. It can also succeed while etcd's response is lost.
 //!
 //! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history with seed S. A
 //! failed test prints its seed.

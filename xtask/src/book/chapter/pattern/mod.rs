@@ -173,8 +173,8 @@ impl Pattern {
     }
 
     /// The cheapest way to align the remaining lines, starting at expected line `at` and actual
-    /// line `line`. Each line that `...` matches has a small cost. Otherwise, `...` would hide a
-    /// changed line that should be reported as a replacement.
+    /// line `line`. A `...` adds a small cost for each line that it matches. Otherwise, `...` would
+    /// hide a changed line that should be reported as a replacement.
     fn cheapest(
         &self,
         cost: &[Vec<u32>],
@@ -228,14 +228,14 @@ fn merge_gaps(ops: Vec<Op>) -> Vec<Op> {
     merged
 }
 
-/// Output as sorted, indented JSON, or `None` if it is not JSON.
+/// Formats the output as sorted, indented JSON. Returns `None` if the output is not JSON.
 pub(crate) fn json(lines: &[String]) -> Option<Vec<String>> {
     let value: serde_json::Value = serde_json::from_str(&lines.join("\n")).ok()?;
     let text = serde_json::to_string_pretty(&sorted(value)).ok()?;
     Some(text.lines().map(str::to_owned).collect())
 }
 
-/// Sorts the keys, whatever map type this build of `serde_json` uses.
+/// Sorts the keys, regardless of the map type that `serde_json` uses in this build.
 fn sorted(value: serde_json::Value) -> serde_json::Value {
     match value {
         serde_json::Value::Object(map) => {

@@ -1,10 +1,10 @@
 //! Converts cuts (blocked connections between nodes) to volume labels and routes, and parses them
 //! back.
 //!
-//! A cut is a route on the sending node that directs packets for the peer to the loopback device.
-//! The packets get no answer, as on a dead line. Blackhole routes are not used, because sending
-//! would fail at once, unlike in a real network. A packet filter is not used, because it would
-//! share its tables with the container engine's rules.
+//! A cut is a route on the sending node. If a packet is addressed to the peer, this route sends it
+//! to the loopback device. The packets get no answer, as on a dead line. Blackhole routes are not
+//! used, because sending would fail at once, unlike in a real network. A packet filter is not used,
+//! because it would share its tables with the container engine's rules.
 
 use std::collections::BTreeSet;
 
@@ -225,8 +225,7 @@ pub(crate) fn alone(
     Err(Exit::error(Exit::USAGE, text))
 }
 
-/// Whether the traffic from one node to another is blocked. The cause is a cut or an unplugged
-/// node.
+/// Whether a cut or an unplugged node blocks the traffic from `node` to `peer`.
 pub(crate) fn parts(node: u8, peer: u8, cuts: &BTreeSet<Cut>) -> bool {
     let ends = [(node, peer), (node, node), (peer, peer)];
     node != peer && cuts.iter().any(|cut| ends.contains(&(cut.node, cut.peer)))
