@@ -95,7 +95,7 @@ pub struct Reading {
     pub generation: u64,
     /// When the running graph was accepted, in Unix time.
     pub graph_since: Duration,
-    /// Whether the graph file has mistakes, so that an older graph keeps running.
+    /// Whether an older graph keeps running because the graph file has mistakes.
     pub refused: bool,
     /// Whether the agent has converged.
     pub converged: bool,
@@ -112,7 +112,7 @@ pub struct Reading {
 pub struct Cluster {
     /// The role of this host.
     pub role: &'static str,
-    /// Number of members, by role and whether they answer.
+    /// The number of members, grouped by role and by whether they answer.
     pub members: BTreeMap<(&'static str, bool), u64>,
     /// The desired number of voters, if known.
     pub voters_wanted: Option<u16>,

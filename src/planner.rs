@@ -83,8 +83,8 @@ pub(crate) struct Planner {
     misnamed: Option<String>,
     /// The resources of other hosts that this host applies.
     collected: Vec<Collected>,
-    /// The resources that were removed since the last step. The next field, `accepted`, lists
-    /// rules: an operator has accepted their current exports since the last step.
+    /// The resources that were removed since the last step. The next field, `accepted`, lists the
+    /// rules whose current exports an operator has accepted since the last step.
     removed: Vec<ResourceId>,
     accepted: Vec<Arc<str>>,
     /// This field and the three below describe the last step, even if that step returned no graph.
@@ -271,7 +271,7 @@ impl Planner {
         self.next_look
     }
 
-    /// Whether the agent still has to read some of the exports that its rules select from.
+    /// Whether the agent still has to read some exports that its rules could select.
     pub(crate) fn is_unread(&self) -> bool {
         self.is_unread
     }

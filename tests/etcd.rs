@@ -368,7 +368,7 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let took = full.elapsed();
     println!("full after {puts} writes, writable again after {took:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Wait so long that an unrefreshed lease on a host name would expire.
+    // Wait long enough for the lease on a host name to expire unless it is refreshed.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));

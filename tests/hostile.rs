@@ -1,5 +1,5 @@
-//! Hostile graph files. Each file must be rejected with a message by `check`, by `run` and by a
-//! running agent. The time and memory for this are limited.
+//! Hostile graph files. `check`, `run` and a running agent must reject each file with a message.
+//! They must stay within a time limit and a memory limit.
 
 mod support;
 
@@ -70,7 +70,7 @@ fn link(path: &Path, target: &str) {
     std::os::unix::fs::symlink(target, path).expect("a link");
 }
 
-/// Names so long that comparing them for a "did you mean" hint would take far too long.
+/// Very long names. Comparing them for a "did you mean" hint would take far too much time.
 fn long_names(path: &Path) {
     let long = "a".repeat(1 << 20);
     write(

@@ -1,4 +1,5 @@
-//! Kinds of resources that need a running agent: its watches, its state directory, or a restart.
+//! Tests of resource kinds that need a running agent. They depend on the agent's watches, its state
+//! directory, or a restart.
 
 mod support;
 

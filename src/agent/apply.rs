@@ -43,8 +43,8 @@ impl Agent {
     }
 
     /// Whether this host still has to learn which deploy it runs. Until it knows, it must not
-    /// publish its list of exports. The list would be empty, and would withdraw the exports from
-    /// before the agent's restart.
+    /// publish its list of exports. The list would be empty, and would withdraw the exports that
+    /// the agent published before its restart.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
         is_undecided && self.executor.running.generation == 0
@@ -280,7 +280,8 @@ impl Agent {
         if !program.collect.is_empty() || (relabelled && depends_on_labels(program)) {
             return self.apply_desired().await;
         }
-        // Publish even an empty list, to withdraw the exports from before the agent restarted.
+        // Publish the list even if it is empty. This withdraws the exports that the agent published
+        // before its restart.
         self.publish_own();
         self.exports_changed().await;
     }

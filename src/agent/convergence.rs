@@ -76,9 +76,9 @@ impl Agent {
         self.executor.disk_sync.as_ref().is_none_or(DiskSync::is_done)
     }
 
-    /// Whether the graph includes all exports of other hosts, and the store has this host's own
-    /// exports. If an export cannot be published, the agent logs the error and does not wait for
-    /// that export.
+    /// Whether both sides of the exchange are complete: the graph includes all exports of other
+    /// hosts, and the store has this host's own exports. If an export cannot be published, the
+    /// agent logs the error and does not wait for that export.
     fn has_exchanged(&self) -> bool {
         if self.is_undecided() {
             return false;

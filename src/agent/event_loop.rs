@@ -75,7 +75,7 @@ impl Agent {
             self.site_changed().await;
         }
         self.apply_desired().await;
-        // Without a graph yet, the agent must not count as converged.
+        // Until the agent has a graph, it must not count as converged.
         self.report_completeness().await;
         let mut rounds = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {

@@ -15,7 +15,7 @@ use crate::spec::Semaphore;
 pub struct Settings {
     /// The name of this host.
     pub host: HostName,
-    /// Whether the user chose this name. Otherwise, it is the machine's name.
+    /// Whether the user chose the host name. If not, the agent uses the machine's name.
     pub named: bool,
     /// Flags that were set through environment variables, with the names of these variables.
     pub variables: Vec<(String, String)>,
@@ -61,8 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// If an error message starts with a flag that was set through an environment variable, replaces
-/// the flag with the variable's name.
+/// Rewrites an error message that starts with a flag. If the flag was set through an environment
+/// variable, the variable's name replaces the flag.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;

@@ -200,7 +200,7 @@ fn listen(
 struct RunningAgent {
     agent: Agent,
     membership: Membership,
-    /// The directory of `--tmp-prefix`. It is removed when this is dropped.
+    /// The directory of `--tmp-prefix`. The directory is removed when this field is dropped.
     temporary: Option<TemporaryState>,
     /// The metrics server stops with the agent.
     _metrics: Option<metrics::Listener>,
@@ -271,8 +271,8 @@ impl RunningAgent {
     /// Runs the agent's loop, and then stops the exchange and the membership.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // Wrap the agent's loop in a relay, so that a thread that finishes a run can poll the loop
-        // itself. The shutdown after the loop runs on this task only.
+        // Wrap the agent's loop in a relay. With the relay, a thread can poll the loop directly
+        // after finishing a run. The shutdown after the loop runs on this task only.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
@@ -330,7 +330,8 @@ impl RunningAgent {
 }
 
 /// Stops the exchange of exports, and then the cluster membership. After a second signal, the agent
-/// no longer waits for its exports to be withdrawn. They then expire with their lease.
+/// no longer waits for its exports to be withdrawn. In that case, the exports expire with their
+/// lease.
 async fn stop_services(
     exchange: ExchangeTasks,
     withdraw: bool,
@@ -356,7 +357,7 @@ fn stop_mode(stage: ShutdownStage) -> StopMode {
     }
 }
 
-/// The state directory, and its guard if it is a temporary one.
+/// The state directory. A temporary directory also comes with its guard.
 fn state_dir(settings: &Settings) -> Result<(PathBuf, Option<TemporaryState>), Refusal> {
     if settings.tmp_prefix {
         let made = TemporaryState::of(&settings.host).map_err(|why| {
@@ -432,8 +433,8 @@ fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cl
     cluster::Config { host, named, state_dir, flags, etcd_path: None, child_program: None }
 }
 
-/// Rejects a non-loopback metrics address without `--insecure-network`, since metrics reveal the
-/// kinds of resources and the roles of hosts.
+/// Requires a loopback address for the metrics, unless `--insecure-network` is given. Metrics
+/// reveal the kinds of resources and the roles of hosts.
 fn reject_public_metrics(wanted: Option<MetricsSettings>) -> Result<(), Refusal> {
     match wanted {
         Some(one) if !one.insecure_network && !one.address.ip().is_loopback() => {

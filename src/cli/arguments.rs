@@ -72,8 +72,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
         return None;
     }
-    // The file name can occur twice, for example as the value of `--collect`. Try each occurrence
-    // as the place to insert `yaml`, until the command line parses.
+    // The file name can occur a second time, for example as the value of `--collect`. Try inserting
+    // `yaml` before each occurrence, until the command line parses.
     let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();
@@ -82,8 +82,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     })
 }
 
-/// If an invalid value came from an environment variable, names the variable in the error instead
-/// of the flag.
+/// Replaces the flag's name in the error with the environment variable's name, if the invalid value
+/// came from that variable.
 fn name_variables(command: &Command, args: &[OsString], mut refusal: Error) -> Error {
     for kind in [ContextKind::InvalidArg, ContextKind::PriorArg] {
         if let Some(ContextValue::String(shown)) = refusal.get(kind)

@@ -16,8 +16,9 @@ const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
 pub(super) const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT);
 
-/// Adds the default address if the option has no value. Otherwise, `run --metrics yaml FILE` would
-/// use `yaml` as an address. Also replaces mgmt's `-gf` with its full name, `--graphviz-filter`.
+/// Adds the default address if the option has no value. Without this default, `run --metrics yaml
+/// FILE` would use `yaml` as an address. Also replaces mgmt's `-gf` with its full name,
+/// `--graphviz-filter`.
 pub(super) fn insert_default_address(args: Vec<OsString>) -> Vec<OsString> {
     let ends = |next: Option<&OsString>| {
         next.and_then(|word| word.to_str()).is_none_or(|word| {

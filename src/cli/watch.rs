@@ -166,8 +166,8 @@ fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     new
 }
 
-/// Redraws the screen with this text. If it does not fit, the last line shows how many lines are
-/// missing.
+/// Redraws the screen with this text. If the text does not fit, the last line shows how many lines
+/// are missing.
 fn redraw(text: &str, rows: usize) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let room = rows.saturating_sub(1).max(1);

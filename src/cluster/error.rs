@@ -198,7 +198,7 @@ pub enum StartError {
         /// The URL.
         url: String,
     },
-    /// A problem with certificates or tokens, of this host or of a seed.
+    /// This host or a seed has a problem with certificates or tokens.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The seed URL has a peer port instead of a client port.

@@ -12,7 +12,7 @@ use std::time::Duration;
 const LOOK: Duration = Duration::from_secs(3);
 /// The time limit for recording a planned absence, and for releasing the name claim.
 const NOTE: Duration = Duration::from_secs(1);
-/// The time limit for moving the leadership, which usually takes 0.1 s.
+/// The time limit for moving the leadership. The move usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// The time limit for writing the request to leave, and for the removal by the controller.
 const REMOVAL: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ pub struct RoleAtLeave {
 pub enum Command {
     /// Find out whether this member is the only voter, and how many other voters answer.
     Look,
-    /// Save the URLs of the other members and the phase `leaving` in the state directory.
+    /// Save the phase `leaving` and the other members' URLs in the state directory.
     Prepare,
     /// Write the request to leave (`leave/H`).
     Ask,
@@ -68,8 +68,8 @@ pub enum Command {
     RemoveSelf,
     /// Archive the data and forget the membership.
     Archive,
-    /// Stop the controller task and the task that maintains this host's name claim. Otherwise the
-    /// second task would claim the name again after the agent has released it.
+    /// Stop the controller task. Also stop the task that maintains this host's name claim, or it
+    /// would claim the name again after the agent has released it.
     Cease,
     /// Release the name claim.
     Revoke,

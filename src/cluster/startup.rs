@@ -60,7 +60,8 @@ pub enum Contact {
     Silent,
     /// Only members of another cluster answer.
     Foreign,
-    /// The cluster answers. The value says whether its member list contains this host's member.
+    /// The cluster answers. The value says whether the cluster's member list contains this host's
+    /// member.
     Answers(Listed),
 }
 
@@ -120,8 +121,8 @@ pub fn decide(facts: StartFacts) -> Start {
 }
 
 /// The decision table. A member with data starts its etcd even if a seed belongs to another
-/// cluster, since the other members may still come up. This is safe, because etcd rejects peers
-/// with a different cluster ID.
+/// cluster. The other members of its own cluster may still come up. This is safe, because etcd
+/// rejects peers with a different cluster ID.
 fn table(facts: StartFacts) -> Start {
     use Contact::{Answers, Foreign, Silent};
     // If the data belong to another member, treat them as missing: etcd must never start with them.

@@ -31,8 +31,8 @@ pub enum Next {
     Run(RunningDeploy),
     /// No deploy is meant for the host, so it manages nothing.
     Nothing,
-    /// The host keeps its current deploy, which is missing from the store. This happens after the
-    /// store was emptied or restored.
+    /// The host keeps its current deploy, although that deploy is missing from the store. This
+    /// happens after the store was emptied or restored.
     Keep,
 }
 
@@ -165,7 +165,7 @@ impl Deploys {
         self.iter().rfind(|(_, one)| one.rolled_back.is_none() && one.is_for(host))
     }
 
-    /// The newest deploy for this host that was rolled back.
+    /// The newest rolled-back deploy that targets this host.
     pub fn newest_rolled_back(&self, host: &HostName) -> Option<u64> {
         self.iter()
             .rfind(|(_, one)| one.rolled_back.is_some() && one.is_for(host))

@@ -1,6 +1,6 @@
-//! The inputs of a deploy, which are the files that the deploy's graph files refer to. On a host,
-//! the path of each input contains a hash of its content. An unchanged input keeps its path, so the
-//! resources that use it do not run again.
+//! The inputs of a deploy. An input is a file that one of the deploy's graph files refers to. On a
+//! host, the path of each input contains a hash of its content. An unchanged input keeps its path,
+//! so the resources that use it do not run again.
 
 use super::directory::{Directory, File, digest};
 

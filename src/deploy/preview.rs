@@ -22,8 +22,8 @@ use crate::spec::Value;
 /// The simulated time between the old and the new graph. It is long enough for every delay of a
 /// collect rule to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
-/// The maximum number of times that the preview advances its clock to let the `wait` of a collect
-/// rule expire.
+/// The preview advances its clock to let the `wait` of a collect rule expire. It does so at most
+/// this many times.
 const WAITS_MAX: usize = 100;
 
 /// The input of a preview: the site settings, the exports, and the hosts that run deploys.
@@ -109,8 +109,8 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Use the highest store revision. The export then counts as newer than the revision at
-            // which etcd authentication was enabled.
+            // Use the highest store revision. The export then appears to have been written after
+            // etcd authentication was enabled.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

@@ -78,8 +78,8 @@ pub struct RolledBack {
 pub struct RunningDeploy {
     /// The deploy's number.
     pub id: u64,
-    /// The SHA-256 of the deploy's data. The number alone is ambiguous, since a restored store can
-    /// reuse numbers.
+    /// The SHA-256 of the deploy's data. The deploy's number alone is ambiguous, since a restored
+    /// store can reuse numbers.
     pub sha256: String,
 }
 

@@ -51,8 +51,8 @@ impl FromStr for Step {
 /// hosts. Steps that add no host are left out.
 ///
 /// If an earlier command has already deployed the same content to some hosts, `begun` is the record
-/// of that deploy. Those hosts form the first step. The new deploy therefore continues only if they
-/// are healthy.
+/// of that deploy. The hosts that already have the content form the first step. The new deploy
+/// therefore continues only if they are healthy.
 ///
 /// # Errors
 /// No host is online.

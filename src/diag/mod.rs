@@ -76,8 +76,8 @@ impl Diagnostic {
     }
 }
 
-/// Sorts diagnostics by position and removes duplicates, which arise when a YAML alias is used more
-/// than once.
+/// Sorts diagnostics by position and removes duplicates. Duplicates arise when a YAML alias is used
+/// more than once.
 pub fn sort(diagnostics: &mut Vec<Diagnostic>) {
     diagnostics.sort_by(|a, b| (a.span, &a.message).cmp(&(b.span, &b.message)));
     diagnostics.dedup();
@@ -135,8 +135,8 @@ pub fn suggest<'a>(
 }
 
 /// The work limit for one suggestion. Reading a character costs 1, and so does comparing two
-/// characters. This is enough for thousands of names of usual length. Without a limit, comparing
-/// two huge names would take days.
+/// characters. The limit is enough for thousands of names of usual length. Without a limit,
+/// comparing two huge names would take days.
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.

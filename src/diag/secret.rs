@@ -137,9 +137,9 @@ impl Indent {
         }
     }
 
-    /// Returns the indentation limit: an earlier line that starts left of this column is a parent
-    /// of this line. If this line is a list item, its parent may also start in the same column as
-    /// the dash. YAML allows the key of a list to be in that column.
+    /// Returns the indentation limit, as a column. An earlier line is a parent of this line if it
+    /// starts to the left of that column. If this line is a list item, its parent may also start in
+    /// the same column as the dash. YAML allows the key of a list to be in that column.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

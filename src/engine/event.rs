@@ -21,7 +21,7 @@ impl Timestamp {
 }
 
 /// One version of a resource in the running graph. A changed resource gets a new generation, and
-/// the engine ignores events that name an old one.
+/// the engine ignores events for an old generation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VertexId {
     /// The kind and name of the resource.
@@ -46,7 +46,7 @@ pub enum Event {
     /// Replaces the graph.
     Graph(Arc<Graph>),
     /// Answers [`Command::Watch`]. If `error` is `None`, the watch is active and reports all later
-    /// events. If the agent loses the watch, it sends this event again, with an error. If it
+    /// events. If the agent loses the watch, it sends this event again, with an error. If the agent
     /// replaces the watch, it sends the event without an error.
     Watching {
         /// The watched vertex.

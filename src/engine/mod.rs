@@ -85,8 +85,8 @@ pub struct Engine {
     /// No more resources are expected from other hosts.
     complete: bool,
     convergence: ConvergenceTimer,
-    /// Refreshes that were still pending when the previous agent stopped, as pairs of sender and
-    /// receiver.
+    /// Refreshes that were still pending when the previous agent stopped. Each is a pair of sender
+    /// and receiver.
     inherited_refreshes: BTreeSet<(ResourceId, ResourceId)>,
     /// Number of the newest graph.
     generation: u64,
@@ -122,9 +122,9 @@ impl Engine {
         }
     }
 
-    /// Takes over the refreshes that were still pending when the previous agent stopped, as pairs
-    /// of sender and receiver. Each refresh is delivered as soon as the graph has a notifying edge
-    /// between its two resources.
+    /// Takes over the refreshes that were still pending when the previous agent stopped. Each is a
+    /// pair of sender and receiver. Each refresh is delivered as soon as the graph has a notifying
+    /// edge between its two resources.
     pub fn inherit_refreshes(&mut self, refreshes: Vec<(ResourceId, ResourceId)>) {
         self.inherited_refreshes.extend(refreshes);
     }
@@ -134,7 +134,8 @@ impl Engine {
         self.inherited_refreshes.clear();
     }
 
-    /// Returns the refreshes for which no run has started yet, as pairs of sender and receiver.
+    /// Returns the refreshes for which no run has started yet. Each is a pair of sender and
+    /// receiver.
     pub fn unhandled_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
         let of = |slot: &VertexState| {
             let to = slot.id.resource.clone();
@@ -302,8 +303,8 @@ impl Engine {
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // In a single step, `take` acquires a slot's locks and removes the slot from the lock
-        // queues. No other slot can therefore overtake this slot.
+        // `take` acquires a slot's locks and removes the slot from the lock queues in one
+        // operation, so other slots cannot overtake it.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {

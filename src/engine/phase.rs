@@ -6,11 +6,10 @@ use super::{RunId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) id: RunId,
-    /// The vertex's count of reasons to run (`reasons`) when this run started. A reason that
-    /// arrives later needs another run.
+    /// The value of `reasons` at the start of this run. `reasons` counts the vertex's reasons to
+    /// run. A reason that arrives later needs another run.
     pub(super) covered_reasons: u64,
-    /// Whether the successors were still owed a notification of an earlier change when this run
-    /// started.
+    /// Whether the successors had yet to be notified of an earlier change at the start of this run.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

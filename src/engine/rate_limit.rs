@@ -3,7 +3,7 @@
 use super::Timestamp;
 use crate::spec::Limit;
 
-/// The tokens of one vertex. Only the time when the bucket will be full again is stored.
+/// The tokens of one vertex. The bucket stores only the time at which it will be full again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TokenBucket {
     limit: Limit,
@@ -31,7 +31,7 @@ impl TokenBucket {
         there
     }
 
-    /// Takes a token even if the bucket is empty, which delays the next token.
+    /// Takes a token even if the bucket is empty. The next token then becomes available later.
     pub(super) fn take_in_advance(&mut self, now: Timestamp) {
         self.full_at = self.full_at.max(now).after(self.limit.every);
     }

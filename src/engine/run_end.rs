@@ -81,8 +81,8 @@ impl Engine {
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
-        // echo. No echo is expected if the resource is polled, since it then has no watch. None is
-        // expected either if this run was itself triggered by an echo.
+        // echo. No echo is expected if the resource is polled, since it then has no watch. A run
+        // that was itself triggered by an echo does not expect another echo.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));

@@ -1,5 +1,5 @@
-//! Handles timers (deadlines, retries, polls, rate limit tokens), requests to rerun failed
-//! vertices, and shutdown.
+//! Handles timers, shutdown, and requests to rerun failed vertices. The timers are for deadlines,
+//! retries, polls and rate limit tokens.
 
 use super::phase::Phase;
 use super::{Command, Engine, Mode, State, Timestamp};

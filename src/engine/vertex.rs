@@ -86,8 +86,9 @@ pub(super) struct VertexState {
     pub(super) counted_as_check: bool,
     /// This vertex is included in the engine's count of limited retries.
     pub(super) counted_as_retry: bool,
-    /// True if the vertex is new, or has failed or been blocked since its last successful run. When
-    /// such a vertex succeeds, the engine retries the successors that have failed.
+    /// True if the vertex is new. Also true if it has failed or been blocked since its last
+    /// successful run. When such a vertex succeeds, the engine retries the successors that have
+    /// failed.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.
@@ -241,8 +242,8 @@ impl VertexState {
         self.state == State::Failed && self.equal_failures >= EXPECTED_AFTER && !self.wants_to_run()
     }
 
-    /// Whether the vertex runs, or will run, only for a routine check. Convergence does not wait
-    /// for it.
+    /// Whether the current or next run of the vertex is only a routine check. Convergence does not
+    /// wait for such a run.
     pub(super) fn is_routine_check(&self) -> bool {
         self.routine_check && matches!(self.derive(), State::Pending | State::Running)
     }
@@ -264,8 +265,8 @@ impl VertexState {
         }
     }
 
-    /// Triggers a run for a recorded event, if the rate limit allows it or the previous run
-    /// probably caused the event.
+    /// Triggers a run for a recorded event if the rate limit allows it. The limit does not apply if
+    /// the previous run probably caused the event.
     pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
         if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
@@ -367,8 +368,8 @@ impl VertexState {
     }
 
     /// Computes whether the successors may run, have to wait or are blocked. The successors also
-    /// wait as long as a predecessor may still refresh this vertex. Without this wait, they could
-    /// run before that refresh.
+    /// wait while this vertex may still get a refresh from one of its predecessors. Without this
+    /// wait, the successors could run before that refresh.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
         match self.state.successor_gate() {
             SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,

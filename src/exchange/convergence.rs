@@ -37,8 +37,7 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The number of the newest rolled-back deploy, counting only rollbacks that the host has
-    /// processed.
+    /// The number of the newest deploy whose rollback the host has processed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.
@@ -159,7 +158,8 @@ mod tests {
         HostName::parse(name).unwrap()
     }
 
-    /// The digest for these pairs of host and revision, if all exports are live and have arrived.
+    /// The digest for these pairs of host and revision. It assumes that all exports are live and
+    /// have arrived.
     fn digest(sets: &[(&str, i64)]) -> String {
         let mut all = Sum::default();
         sets.iter().for_each(|(name, at)| all.add(sum_of_set(&host(name), *at, [true, true])));

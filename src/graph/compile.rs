@@ -147,8 +147,8 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 }
 
 /// The declared edges whose ends are both in the graph. A resource that is not collected yet has no
-/// edges yet. Edges with the same ends are merged into one edge. The merged edge takes the name of
-/// the first named edge. It notifies if any of the original edges notifies.
+/// edges yet. Edges with the same ends are merged into one edge. The merged edge takes its name
+/// from the first edge that has a name. It notifies if any of the original edges notifies.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

@@ -13,8 +13,8 @@ use crate::spec::{Fields, Value};
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {
-    /// Replaces the relative paths of input files by absolute ones, and builds the resource with
-    /// them. Returns the mistakes.
+    /// Makes the relative paths of input files absolute, and builds the resource with the absolute
+    /// paths. Returns the mistakes.
     pub fn locate(&mut self, path_of: PathOf<'_>) -> Vec<Diagnostic> {
         let Some(kind) = kind::find(self.id.kind()) else { return Vec::new() };
         let mut found = Vec::new();

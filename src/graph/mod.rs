@@ -50,7 +50,7 @@ pub struct Vertex {
     pub receives: BTreeMap<String, Receive>,
     /// Whether the resource is local or collected.
     pub origin: Origin,
-    /// The implementation that checks and applies the resource, built from `fields`.
+    /// The implementation that checks and applies the resource. It is built from `fields`.
     pub resource: Arc<dyn Resource>,
 }
 

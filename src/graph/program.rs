@@ -52,7 +52,7 @@ impl fmt::Debug for Built {
 /// A mistake that was found while validating a resource's fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldMistake {
-    /// The field with the mistake, or `None` if it concerns the whole resource.
+    /// The field with the mistake, or `None` if the mistake concerns the whole resource.
     pub field: Option<&'static str>,
     /// The message. It points to the field's value, or else to the resource's name.
     pub diagnostic: Diagnostic,

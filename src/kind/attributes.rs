@@ -1,7 +1,7 @@
 //! Copies extended attributes: the access control list (ACL), the SELinux label and `user.*`.
 //!
-//! Rewriting a file fails if its attributes cannot be copied. Otherwise the new file could be
-//! readable by more users than the old one.
+//! Rewriting a file fails if its attributes cannot be copied. Without these attributes, the new
+//! file could be readable by more users than the old one.
 
 use std::ffi::OsStr;
 use std::fs::{File, Permissions};

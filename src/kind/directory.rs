@@ -41,7 +41,7 @@ pub(super) const LINKS_MAX: usize = 40;
 /// The mode bits that let other users create a link in a directory.
 pub(super) const OTHERS_WRITE: mode_t = 0o022;
 
-/// A link on the path that another user may have created.
+/// The path contains a link that another user may have created.
 #[derive(Debug, Error)]
 #[error(
     "{link} is a symbolic link to {target}, and the link's owner {owner} could point it \
@@ -213,8 +213,8 @@ pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
 
-/// Opens a file for reading. Every symbolic link in the path, including the last part, is followed
-/// only if no other user can have created it.
+/// Opens a file for reading. A symbolic link is followed only if no other user can have created it.
+/// This also applies to the last part of the path.
 pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }

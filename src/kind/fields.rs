@@ -219,8 +219,8 @@ impl<'a> Reader<'a> {
         absent
     }
 
-    /// Rejects the fields in `names` if the field `other` is absent, because they would have no
-    /// effect.
+    /// Rejects the fields in `names` if the field `other` is absent. Without `other`, these fields
+    /// would have no effect.
     pub(super) fn need(&mut self, names: &[&'static str], other: &str) {
         if self.fields.get(other).is_some_and(|value| *value != Value::Str(String::new())) {
             return;

@@ -55,7 +55,7 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", FIELDS, build)
 };
 
-/// The fields that undo a `kv`: the same key without a value, which removes the key.
+/// The fields that undo a `kv`: the same key, but no value. A `kv` without a value removes its key.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.retain(|name, _| matches!(name, "key" | "mapped"));
@@ -160,9 +160,9 @@ enum Action {
 /// The result of one attempt to read and then write the key.
 enum Tried {
     Done(Outcome),
-    /// The store rejected the write, because the key changed after the read. If the answer to a
-    /// write is lost, the write is sent again. So the first copy may itself have changed the key.
-    /// If the write was sent again, the string describes the write.
+    /// The store rejected the write, because the key changed after the read. The string is set if
+    /// the write was sent twice because the first answer was lost. In that case, the first copy may
+    /// itself have changed the key. The string describes the write.
     Refused(Option<String>),
 }
 

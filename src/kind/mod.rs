@@ -294,8 +294,8 @@ pub struct Context {
     pub host: HostName,
     /// The labels that an operator gave this host. `None` until the agent knows them.
     pub labels: Option<Arc<BTreeMap<String, String>>>,
-    /// The agent's private state directory. Kinds store data that must survive a restart in its
-    /// subdirectory `kinds/`.
+    /// The agent's private state directory. Its subdirectory `kinds/` holds the kinds' data that
+    /// must survive a restart.
     pub state_dir: Arc<Path>,
     /// Whether the run may make changes. Otherwise it only checks.
     pub apply: bool,
@@ -330,8 +330,8 @@ impl SentValues {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Records why the value under this key is not sent. `why` follows the key in a message, so it
-    /// has the form `is PROBLEM; NEXT STEP`.
+    /// Records why the value under this key is not sent. A message shows `why` directly after the
+    /// key, so `why` has the form `is PROBLEM; NEXT STEP`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }

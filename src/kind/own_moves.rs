@@ -1,5 +1,5 @@
-//! Tracks the files that runs have renamed into place. A resource ignores the inotify event for its
-//! own move, so that it does not mistake the move for a change by another program.
+//! Tracks the files that resources rename into place when they run. A resource ignores the inotify
+//! event for its own move, so that it does not mistake the move for a change by another program.
 //!
 //! Before a run renames a temporary file, it registers ("announces") the temporary name here. Each
 //! announcement suppresses only one event, so that no other move is ignored. Other resources that

@@ -21,8 +21,8 @@ use crate::spec::{Fields, Value};
 /// every keyboard.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Random bytes with this value or a higher one are discarded, because they would make the first
-/// characters of the alphabet more frequent.
+/// Random bytes at or above this value are discarded. They would make the first characters of the
+/// alphabet more frequent.
 const FAIR: usize = 256 - 256 % ALPHABET.len();
 
 /// The default length, as in mgmt.

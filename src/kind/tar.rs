@@ -1,8 +1,9 @@
 //! The kind `tar`: an archive of files and directories.
 //!
 //! Equal inputs always give equal bytes: entries are sorted, and have a fixed owner and timestamp.
-//! So the kind can compare the new archive with the existing file, and writes it only if they
-//! differ. The kind watches the archive and everything in its inputs. Links are stored as links.
+//! So the kind can compare the new archive with the existing file. It writes the archive only if
+//! the two differ. The kind watches the archive and everything in its inputs. Links are stored as
+//! links.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

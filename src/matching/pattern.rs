@@ -1,6 +1,7 @@
 //! Patterns for texts: an exact string, a glob, or a regular expression for the whole text.
 //!
-//! Empty globs and patterns with an unclosed bracket are errors, because they would match nothing.
+//! An empty glob is an error, and so is a pattern with an unclosed bracket. Both would match
+//! nothing.
 
 use std::collections::BTreeMap;
 

@@ -56,7 +56,7 @@ impl Expression {
         parse::expression(source, scope).map(Expression)
     }
 
-    /// Evaluates the expression. Fails with a reason unless the result is true or false.
+    /// Evaluates the expression. If the result is not a boolean, returns an error with the reason.
     pub fn truth(&self, vars: &Vars<'_>) -> Result<bool, String> {
         let value = Run::new(vars).and_then(|mut run| run.value(&self.0));
         match value.map_err(|error| error.to_string())? {

@@ -15,7 +15,7 @@ const SWEEPS: usize = 6;
 /// The vertical positions of resources and edges, in points.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Layout {
-    /// For each resource, the distance from the top of the picture to its centre.
+    /// The distance from the top of the picture to the centre of each resource.
     pub(super) y: Vec<f64>,
     /// For each edge, in input order, the heights at which it crosses the columns between its ends.
     pub(super) bends: Vec<Vec<f64>>,
@@ -113,7 +113,8 @@ fn order(spots: &mut [Spot], columns: &mut [Vec<usize>], forward: bool) {
     }
 }
 
-/// Moves each column towards its neighbours on one side, without changing its order.
+/// Moves the spots of each column towards their neighbours on one side. The order of the spots
+/// stays the same.
 fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
     for column in in_direction(columns.len(), forward) {
         let wanted: Vec<f64> = columns[column].iter().map(|at| mean(spots, *at, forward)).collect();

@@ -162,8 +162,8 @@ impl Picture {
         ends.collect()
     }
 
-    /// The rank of each resource. The rank is the length of the longest path that starts at a
-    /// resource without predecessors and ends at the ranked resource.
+    /// The rank of each resource. A resource's rank is the length of the longest path that leads to
+    /// it. A resource without predecessors has rank 0.
     fn ranks(&self) -> Vec<usize> {
         let ends = self.ends();
         graph::ranks(self.resources.len(), ends.iter().map(|edge| (edge.from, edge.to)))

@@ -53,7 +53,7 @@ impl Default for Export {
 pub struct Receive {
     /// The resource that sends the value. It runs first.
     pub from: ResourceId,
-    /// The name under which `from` sends the value, such as `stdout`.
+    /// The name, such as `stdout`, under which `from` sends the value.
     pub key: String,
 }
 

@@ -19,7 +19,8 @@ pub mod read_only;
 /// The prefix of all keys.
 pub const PREFIX: &str = "/quorate/1/";
 
-/// How many batches a watch queues for a slow reader. When the queue is full, the watch pauses.
+/// The maximum number of batches in a watch's queue, where they wait for a slow reader. When the
+/// queue is full, the watch pauses.
 pub const WATCH_QUEUE: usize = 64;
 
 /// Id of a lease. The keys bound to a lease are deleted when it ends.

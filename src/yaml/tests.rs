@@ -1,4 +1,5 @@
-//! Tests of the graph file parser that need no fixtures: arbitrary text, mutated files, and limits.
+//! Tests the graph file parser on arbitrary text, mutated files, and limits. These tests need no
+//! fixtures.
 
 use proptest::prelude::*;
 

@@ -124,7 +124,7 @@ async fn impersonate(store: &EtcdStore) {
     assert!(write(vec![delete("x/default/file/h1/own")]).await.expect("its own key").applied);
 }
 
-/// Counts the records that `exports list` shows with this value in the AUTH column.
+/// Counts the rows of `exports list` that have this value in the AUTH column.
 fn by_auth(host: &Host, auth: &str) -> usize {
     let listed = good(host.ask(&["exports", "list"])).out;
     listed.lines().filter(|line| line.trim_end().ends_with(&format!(" {auth}"))).count()

@@ -1,5 +1,5 @@
 //! Measures the file descriptors, wake-ups, memory and system calls that an agent needs for many
-//! resources. The tests measure no times, so their limits apply on any machine.
+//! resources. The tests do not measure durations, so their limits apply on any machine.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -36,8 +36,8 @@ fn at_rest(site: &Site, n: usize) -> Agent {
     });
     let mut before = None;
     wait_for(60, "the agent becomes idle", || {
-        // The agent counts as idle after 100 ms without a wake-up. Rarer wake-ups cause no real
-        // load.
+        // The agent counts as idle after 100 ms without a wake-up. Wake-ups that are further apart
+        // cause no real load.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
         (std::mem::replace(&mut before, now) == now).then_some(())
@@ -75,7 +75,7 @@ fn idle_agent_with_1000_files_stays_asleep() {
     let instances = targets.filter(|to| to == Path::new("anon_inode:inotify")).count();
     assert_eq!(instances, 1);
     // The agent also watches the parent directories, where other tests create files. So wait for a
-    // quiet period. An agent that polls would never have one.
+    // quiet period. An agent that polls would never be quiet.
     wait_for(LONG, "three seconds with at most 10 wake-ups", || {
         let before = switches(agent.pid());
         std::thread::sleep(Duration::from_secs(3));
@@ -104,7 +104,8 @@ fn no_strace() -> bool {
     Command::new("strace").arg("-V").output().is_err() && std::env::var_os("CI").is_none()
 }
 
-/// Runs an agent that applies `site.yaml` once under strace. Writes the trace to the file `trace`.
+/// Runs an agent under strace. The agent applies `site.yaml` once. Writes the trace to the file
+/// `trace`.
 fn traced(site: &Site, options: &[&str], trace: &str, flags: &[&str]) -> Output {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-q"]).args(options).arg("-o").arg(site.path(trace)).arg(PROGRAM).arg("run");

@@ -1,4 +1,4 @@
-//! Tests deploys from a machine that runs no agent. The deploys use a token or certificates.
+//! Tests for deploying from a machine that runs no agent. The deploys use a token or certificates.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;

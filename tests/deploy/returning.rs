@@ -9,8 +9,8 @@ use std::fs;
 use crate::cluster::Cluster;
 use crate::support::LONG;
 
-/// Deploys to h2, and kills the only voter while h2 is still running the last resource of the
-/// deploy.
+/// Sends a deploy to h2, and kills the only voter while h2 is still running the last resource of
+/// that deploy.
 fn lose_store_during_deploy(return_after: &str) -> Cluster {
     let mut cluster = Cluster::before_second_deploy();
     let command = "touch OUT/h2/new; until test -e OUT/h2/go; do sleep 0.05; done";

@@ -1,5 +1,5 @@
-//! What a host can do with its certificate: the CA key, names of other hosts, the peer port, and
-//! the rights of decommissioned hosts.
+//! Tests what a host can do with its certificate. The tests cover the CA key, names of other hosts,
+//! the peer port, and the rights of decommissioned hosts.
 
 use std::time::Duration;
 

@@ -58,9 +58,9 @@ impl Deed {
     }
 }
 
-/// Whether the etcd of `server` allows the request. A membership change is requested with a member
-/// ID that does not exist. The answer "member not found" therefore means that the request was
-/// allowed.
+/// Whether the etcd of `server` allows the request. To test a membership change, this function uses
+/// a member ID that does not exist. The answer "member not found" therefore means that the request
+/// was allowed.
 async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
     let mut words = vec![format!("--endpoints={}", server.client_url())];
     let files = match who {

@@ -100,7 +100,7 @@ fn export_is_published_after_the_resources_before_it() {
     assert_eq!(site.status("web1", "exports"), 1);
     std::fs::write(folder.join("go"), "").expect("a file");
     holds(&site, "cert", "c");
-    // Restart the agent with the exec failing again. The export must stay published.
+    // Make the `exec` fail again, and restart the agent. The export must stay published.
     drop(web1);
     std::fs::remove_file(folder.join("go")).expect("a file");
     let _web1 = Agent::start(folder, &site.etcd, "web1", web);

@@ -134,8 +134,8 @@ impl Site {
     }
 }
 
-/// The test revokes the lease, as etcd does when the lease expires. With `QUORATE_LEASES=whole`, it
-/// waits for the expiry, which takes another minute.
+/// The test revokes the lease, as etcd does when the lease expires. With `QUORATE_LEASES=whole`,
+/// the test waits for the expiry instead. That takes another minute.
 #[test]
 fn exports_of_killed_host_go_with_its_lease() {
     let site = Site::new();
@@ -148,8 +148,8 @@ fn exports_of_killed_host_go_with_its_lease() {
     let killed = Instant::now();
     if std::env::var("QUORATE_LEASES").is_ok_and(|how| how == "whole") {
         site.lists(&[]);
-        // The agent renews its lease after each third of the TTL, so at least two thirds remained
-        // when it was killed.
+        // The agent renews its lease three times per TTL. So at least two thirds of the TTL
+        // remained when the agent was killed.
         let took = killed.elapsed();
         assert!((TTL * 2 / 3..TTL + Duration::from_secs(5)).contains(&took), "{took:?}");
     } else {

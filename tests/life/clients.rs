@@ -1,4 +1,5 @@
-//! Agents that run no etcd: by choice, because none is installed, or because they are disconnected.
+//! Agents that run no etcd. Either the user chose this, or etcd is not installed, or the agent is
+//! disconnected.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,8 +1,9 @@
-//! This version works with the state, output and library interface of a released version.
+//! Checks that the current version is compatible with the state, output and library interface of a
+//! released version.
 //!
-//! `tests/compat/1ad41e5.tar.gz` was made by the program of that commit, with etcd 3.4.23. It comes
-//! from the host `compat`, the only voter of its cluster. It holds that host's state (`state/`),
-//! graph (`site.yaml`) and command output (`out/`).
+//! `tests/compat/1ad41e5.tar.gz` was made with quorate at commit 1ad41e5 and etcd 3.4.23. The
+//! archive comes from the host `compat`, the only voter of its cluster. It holds that host's state
+//! (`state/`), graph (`site.yaml`) and command output (`out/`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

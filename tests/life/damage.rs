@@ -65,8 +65,8 @@ fn member_rejoins_after_its_data_was_deleted() {
     });
 }
 
-/// The member must rejoin as a new member. If it kept its vote without its data, it would vote as
-/// if it had never seen a write.
+/// The member must rejoin as a new member. Otherwise, it would keep its vote but not its data, and
+/// would vote as if it had never seen a write.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();
@@ -179,9 +179,9 @@ fn only_member_keeps_its_damaged_data() {
     assert!(host.archived().is_empty());
 }
 
-/// When etcd was killed, it had created its log but not yet recorded the first voter there. With
-/// such a log, etcd can never elect a leader. Starting over is safe, because no other host can have
-/// joined yet.
+/// etcd was killed after it created its log, but before it recorded the first voter in that log.
+/// With such a log, etcd can never elect a leader. Starting over is safe, because no other host can
+/// have joined yet.
 #[test]
 fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");

@@ -145,7 +145,8 @@ fn joining_host_with_wrong_address_blocks_no_other() {
     });
 }
 
-/// Returns the flags that begin with `start`, from the command line of the host's running etcd.
+/// Reads the command line of the host's running etcd, and returns the flags that begin with
+/// `start`.
 fn flags(host: &Host, start: &str) -> Vec<String> {
     let arguments = host.etcds().into_iter().map(|pid| format!("/proc/{pid}/cmdline"));
     let arguments: Vec<Vec<u8>> = arguments.flat_map(std::fs::read).collect();

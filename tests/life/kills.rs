@@ -114,8 +114,8 @@ impl Site {
         }
         healthy(&self.agents.iter().collect::<Vec<_>>(), 3);
         // The ID of each listed member must be in the state directory of one of the three hosts.
-        // This can take a while. If a host was killed while leaving, it may finish leaving now and
-        // rejoin with a new ID.
+        // The IDs can take a while to match, because a host that was killed while leaving may
+        // finish leaving now and rejoin with a new ID.
         self.agents[0].until(LONG, |s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
             let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! The first host leaves its cluster, through `cluster leave` or through either of two signals. The
-//! other hosts keep the data.
+//! The first host leaves its cluster in one of three ways: through `cluster leave`, SIGINT or
+//! SIGTERM. The other hosts keep the data.
 //!
 //! By default, the test tries each cluster size once, and varies the way of leaving.
 //! `QUORATE_LEAVES=20` tries every size 20 times in every way.

@@ -107,8 +107,8 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
         count == 3 && voters(s) == 3
     });
     println!("both are out {:?} after they were killed", killed.elapsed());
-    // The lease on a host name can expire up to 21 s after its host died, if the leader of etcd
-    // changes meanwhile.
+    // After a host dies, the lease on its name can last up to 21 s if the etcd leader changes
+    // during that time.
     assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
     agents[3] = start(3);
     agents[4] = start(4);

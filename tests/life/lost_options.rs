@@ -1,6 +1,6 @@
-//! An agent must never delete a managed or collected file, even if it starts with a missing,
-//! changed, empty or additional option. The test takes the additional options from `quorate run
-//! --help`.
+//! An agent must never delete a managed or collected file, even if the agent is started with a
+//! missing, changed, empty or additional option. The test takes the additional options from
+//! `quorate run --help`.
 
 use std::fs;
 use std::path::PathBuf;

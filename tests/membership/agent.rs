@@ -49,7 +49,7 @@ pub(crate) struct Agent {
     plan: Option<(u64, bool)>,
     /// Whether the agent was asked to stop during a period without faults.
     pub(crate) calm: bool,
-    /// Whether the agent has stopped acting as controller and refreshing its name claim.
+    /// Whether the agent no longer acts as controller and no longer refreshes its name claim.
     ceased: bool,
     pub(crate) decider: Option<Decider>,
 }

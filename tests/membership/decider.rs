@@ -286,9 +286,9 @@ impl World {
         }
     }
 
-    /// Checks that the removal of a voter is justified by the true state. Skips the check if the
-    /// last fault is so recent that the controller cannot know about it. The other voters must keep
-    /// a quorum. The removed voter must be dead, leaving or surplus.
+    /// Checks that the removal of a voter is justified by the true state. The removed voter must be
+    /// dead, leaving or surplus, and the other voters must keep a quorum. Skips the check if the
+    /// last fault is so recent that the controller cannot know about it.
     fn judge_removal(&mut self, ticket: &ChangeRecord) {
         let id = ticket.member;
         let voters = self.etcd.voters();

@@ -121,7 +121,8 @@ pub(crate) struct World {
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,
-    /// The time of the last fault. Earlier decisions may not match the new state.
+    /// The time of the last fault. Decisions made before that fault may not match the state after
+    /// it.
     pub(crate) disturbed: u64,
     pub(crate) wrong: Option<String>,
 }
@@ -497,7 +498,7 @@ impl World {
 
     /// Deletes the data of a member, but only if the cluster can tolerate the loss. Does nothing
     /// while the controller removes a healthy voter. The controller's view may be two seconds old,
-    /// so it could remove that voter without knowing of the loss.
+    /// so the controller could remove that voter without knowing of the lost data.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

@@ -208,8 +208,8 @@ impl Agent {
         &mut self.lease
     }
 
-    /// The store requests that the agent must send now to publish its exports. `None` until the
-    /// agent has seen its earlier writes.
+    /// The requests that the agent must now send to the store to publish its exports. `None` until
+    /// the agent has seen its earlier writes.
     pub(crate) fn publish(&mut self) -> Option<Wish> {
         if !self.complete || self.seen < self.written {
             return None;

@@ -200,7 +200,7 @@ impl World {
         Ok(())
     }
 
-    /// Connects a host to the store and sends it the current content.
+    /// Connects a host to the store, and sends the store's current content to the host.
     fn connect(&mut self, at: usize) {
         let host = &mut self.hosts[at];
         host.connected = true;

@@ -101,8 +101,8 @@ pub(crate) async fn until(
     wanted: impl Fn(&ClusterStatus) -> bool,
 ) {
     let mut status = handle.status.clone();
-    // An agent without etcd polls the cluster only on request, so send requests as `quorate status`
-    // does.
+    // An agent without etcd polls the cluster only on request. Send it the same requests that
+    // `quorate status` sends.
     let asking = async {
         loop {
             handle.operator.look().await;

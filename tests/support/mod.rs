@@ -26,7 +26,7 @@ pub(crate) use self::program::PROGRAM;
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// Time between two checks of a condition that has to start a program.
+/// Time between two checks of a condition, if each check starts a program.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns a value. Panics with `what` after `seconds`.
@@ -89,8 +89,8 @@ impl Site {
         Site { folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
-    /// Creates an empty folder outside the system's temporary folder. In that shared folder, files
-    /// of other programs would wake the agent.
+    /// Creates an empty folder outside the system's temporary folder. The system's folder is
+    /// shared, so files of other programs would wake the agent there.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }
@@ -169,7 +169,8 @@ impl Agent {
         wait_with(seconds, what, || self.child.try_wait().expect("a child"))
     }
 
-    /// Waits for the end of the agent and returns its exit code. It is 128 or more after a signal.
+    /// Waits for the end of the agent and returns its exit code. The code is 128 or more if a
+    /// signal killed the agent.
     pub(crate) fn exit_code(&mut self, seconds: u64) -> i32 {
         use std::os::unix::process::ExitStatusExt;
         let status = self.end(seconds);

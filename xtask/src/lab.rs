@@ -318,8 +318,8 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
     })
 }
 
-/// Runs the nodes' agent binary directly on this machine and returns its output. Builds the agent
-/// if needed.
+/// Runs the agent directly on this machine and returns its output. This is the same binary that the
+/// nodes run. Builds the agent if needed.
 ///
 /// # Errors
 /// The agent does not build, or it ends with an error.

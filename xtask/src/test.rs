@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Run a kind of tests only if the kind's name contains TEXT. The kinds include unit, toolkit,
+    /// Run only the kinds of tests that have TEXT in their name. The kinds include unit, toolkit,
     /// cli, etcd, containers, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
@@ -59,8 +59,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ci = std::env::var_os("CI").is_some();
     let built = |kind: &&Kind| matches!(kind.runner, Runner::Programs { .. });
     println!("{}", plan(&chosen, args.filter.is_some()));
-    // Most of the optimised agent's build is linking, which uses only one thread, so run that build
-    // in the background. Meanwhile, build the tests and run those that need no agent.
+    // Build the optimised agent in the background. Most of that build is linking, which uses only
+    // one thread. Meanwhile, build the tests and run those that need no agent.
     let mut agent = match (std::env::var_os("QUORATE_AGENT"), &args.filter) {
         (Some(path), _) => Agent::Given(path.into()),
         (None, Some(_)) => Agent::WithTests,
@@ -173,7 +173,7 @@ impl Output {
 struct TestEnvironment {
     built: Built,
     etcd: Option<PathBuf>,
-    /// The agent to test; `None` for the one that cargo builds with the tests.
+    /// The agent to test. `None` selects the agent that cargo builds together with the tests.
     agent: Option<PathBuf>,
     /// The directory for temporary files, or `None` for the system's default.
     temporary: Option<PathBuf>,
@@ -248,8 +248,8 @@ fn without_etcd(kind: &Kind, why: &str) -> Row {
     Row { kind: kind.name.clone(), counts, took: Duration::ZERO, note }
 }
 
-/// Returns an etcd for the tests. If there is none, every test that needs etcd fails and explains
-/// what to do.
+/// Returns an etcd for the tests. If there is none, every test that needs etcd will fail with a
+/// message that explains what to do.
 fn etcd() -> anyhow::Result<Option<PathBuf>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime
@@ -338,8 +338,8 @@ fn watch(
     Ok(ended)
 }
 
-/// Wraps a command in `nice` to give it a lower priority, so that it does not disturb tests that
-/// measure times.
+/// Lowers a command's priority with `nice`, so that the command does not disturb tests that measure
+/// times.
 fn with_low_priority(command: Command) -> Command {
     let mut nice = Command::new("nice");
     nice.arg(command.get_program()).args(command.get_args());

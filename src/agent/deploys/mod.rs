@@ -74,7 +74,7 @@ pub(super) enum DeployEvent {
     /// The running deploy has been saved, so the agent can converge.
     Saved,
     /// The deploy with this ID was rolled back. If this host has to switch to an older deploy, the
-    /// `Prepared` event for it has already been sent.
+    /// `Prepared` event for that older deploy has already been sent.
     RolledBack(Option<u64>),
 }
 
@@ -165,8 +165,9 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Reports whether all resources of the running deploy have run. The trial of a new deploy
-    /// waits for this report, up to a time limit.
+    /// Reports whether all resources of the running deploy have run. A new deploy has a trial,
+    /// which checks that the host still reaches its cluster. The trial waits for this report, up to
+    /// a time limit.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);

@@ -1,5 +1,5 @@
-//! Tracks whether this host has read all exports that its collect rules could match. Until then, a
-//! resource has to wait if it purges or if it combines many exports.
+//! Tracks whether this host has read all exports that its collect rules could match. A resource
+//! that purges, or that combines many exports, has to wait until all are read.
 
 use std::collections::BTreeSet;
 

@@ -24,8 +24,8 @@ pub(super) struct DesiredState {
     pub(super) messages: Vec<String>,
     /// The collected resources that are not applied because a template of their rule fails.
     pub(super) template_failures: Vec<String>,
-    /// Collected resources that must be removed if they are no longer exported after a restart.
-    /// This is a copy of the list in the state directory.
+    /// Collected resources that a restarted agent must remove if they are no longer exported. This
+    /// is a copy of the list in the state directory.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the store when the exports were read.
     pub(super) store_state: StoreState,

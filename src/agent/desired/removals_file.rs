@@ -1,6 +1,7 @@
 //! Stores pending removals in the state directory. These are the resources collected by rules with
 //! `gone: remove`. After a restart, the agent must remove those that are no longer exported. The
-//! file does not exist if the store is only in memory. An agent with `--noop` does not write it.
+//! file of pending removals does not exist if the store is only in memory. An agent with `--noop`
+//! does not write this file.
 
 use std::path::Path;
 

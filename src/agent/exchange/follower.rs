@@ -44,7 +44,8 @@ pub(super) struct OwnRecords {
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The latest revision of each topic in which the follower knows this host's records.
+    /// The follower watches this host's records in these topics. The value is the topic's latest
+    /// known revision.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether this host's export records match the summary in its publisher record.
     pub(super) whole: bool,
@@ -80,9 +81,8 @@ struct FollowedPrefix {
     answers: bool,
     revision: i64,
     /// The newest store version that the follower knew when it requested this prefix. If the answer
-    /// has an older version, the store may have been replaced. The answer is not compared with
-    /// versions that the follower learned after the request, because parallel reads can finish in
-    /// any order.
+    /// has an older version, the store may have been replaced. The comparison ignores versions that
+    /// arrived after the request, because parallel reads can finish in any order.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -131,8 +131,8 @@ pub(super) struct Follower {
     /// Why the store is not trusted now.
     doubt: Option<String>,
     fetching: Fetching,
-    /// Hosts that went offline before they finished publishing, with the time when the follower
-    /// noticed it.
+    /// Hosts that went offline before they finished publishing. The value is the time at which the
+    /// follower noticed that the host was offline.
     incomplete: BTreeMap<HostName, Instant>,
     /// Whether the roster has changed since the last view.
     outdated: bool,

@@ -1,5 +1,5 @@
-//! The exchange as the agent's loop sees it: the exports to publish, the exports to follow, and the
-//! labels of this host.
+//! The part of the exchange that the agent's loop uses: the exports to publish, the exports to
+//! follow, and the labels of this host.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -93,7 +93,8 @@ impl Exchange {
         relabelled
     }
 
-    /// Whether the host labels and the policy have been read, or this program does not need them.
+    /// True if the host labels and the policy have been read, or if this program does not need
+    /// them.
     pub(in crate::agent) fn knows_site_for(&self, program: &Program) -> bool {
         self.site.complete || !depends_on_labels(program)
     }
@@ -187,7 +188,8 @@ impl Exchange {
         self.tasks.exports.borrow().doubt.is_some()
     }
 
-    /// Whether all topics that the rules need have been read, and each host's exports are complete.
+    /// Whether the agent has read all topics that the rules need, and has the complete exports of
+    /// each host.
     pub(in crate::agent) fn hears_all(&self) -> bool {
         self.hears(&self.tasks.exports.borrow())
     }

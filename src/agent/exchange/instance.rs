@@ -20,7 +20,7 @@ struct Instance {
 
 /// Reads the ID, or creates one if it is missing or damaged.
 ///
-/// An ID that cannot be saved lasts only until the agent exits. After a restart, the agent then
+/// An ID that cannot be saved lasts only until the agent exits. In that case, the restarted agent
 /// counts as a reinstalled host.
 pub(super) async fn instance(state_dir: &Path) -> String {
     let path = state_dir.join(FILE);

@@ -24,8 +24,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Refreshes the leases for the `wanted` durations, even if they date from before a restart.
-    /// Removes all other leases. Returns the time of the next refresh.
+    /// Refreshes the lease of each duration in `wanted`, even if the lease dates from before a
+    /// restart. Removes all other leases. Returns the time of the next refresh.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

@@ -119,14 +119,14 @@ pub struct PublishView {
     pub stays: usize,
     /// Problems such as `XE05 …`, or the changes that `--noop` prevents.
     pub messages: Vec<String>,
-    /// Whether the problem may be temporary, so that publishing is retried.
+    /// Whether publishing is retried, because the problem may be temporary.
     pub retrying: bool,
 }
 
 impl PublishView {
     /// How many exports need no action now. These are the published exports and the `awaited` ones.
-    /// An awaited export is waiting for its resource to run. A waiting export counts once, even if
-    /// the store holds an older version of it.
+    /// An awaited export is waiting for its resource to run. Such an export counts only once, even
+    /// if the store holds an older version of it.
     pub fn settled(&self, awaited: usize) -> usize {
         (self.exports + awaited).saturating_sub(self.stays)
     }
@@ -198,7 +198,7 @@ pub fn start(
             (store.clone(), host.clone(), cancel.clone(), state_dir.clone());
         let (wanted, seen, granted) = (wanted.clone(), exports.clone(), granted.clone());
         async move {
-            // A standalone agent's store starts empty, so that agent does not use cached exports.
+            // A standalone agent does not use cached exports, because its store starts empty.
             let lasts = store.leases_expire();
             let cached = if lasts { cache::read(&folder).await } else { None };
             let known = cached.as_ref().map(|cached| cached.known);

@@ -1,5 +1,5 @@
-//! Keeps this host's exports and its presence record up to date in the store. The presence record
-//! shows other hosts that this host is online.
+//! Keeps this host's exports and its presence record up to date in the store. Other hosts see from
+//! the presence record that this host is online.
 //!
 //! The publisher compares the store with the desired exports, makes one change, and waits until the
 //! watch reports that change. This loop also repairs keys that other clients have changed.
@@ -44,8 +44,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// If the host is busy for less than this time, its convergence record does not change.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
-/// The time limit for a call to the store. A write that times out may still succeed. The publisher
-/// then learns of it through the follower's watch.
+/// The time limit for a call to the store. A write that times out may still succeed. In that case,
+/// the follower's watch reports the write to the publisher.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct Publisher {
@@ -77,22 +77,24 @@ struct PublisherState {
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// Parts of large exports that are in the store. `None` if they have to be looked up.
+    /// The parts of large exports that the store already holds. `None` if the parts have to be
+    /// looked up.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
-    /// Whether the store matched the wanted exports at the last comparison, and neither has changed
-    /// since.
+    /// Whether the store is known to match the wanted exports: they matched at the last comparison,
+    /// and neither has changed since.
     clean: bool,
     /// The last convergence record that this host wrote, with its lease and the time of the write.
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
     /// The revision of the last convergence record.
     convergence_written: i64,
-    /// The deploy in the last record that reported the host as converged.
+    /// The deploy named in this host's last "converged" record.
     converged_deploy: Option<u64>,
     /// When exports were last written, or were last waiting to be sealed.
     exported_at: Option<Instant>,
-    /// The count of lost store connections (`OwnRecords::losses`) at the last check of the
-    /// convergence record. If the count has risen since then, the record must be checked again.
+    /// How often the connection to the store had been lost (`OwnRecords::losses`) when the
+    /// convergence record was last checked. If the count has risen since then, the record must be
+    /// checked again.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
@@ -573,7 +575,8 @@ impl Publisher {
             let ops = txn.then.clone();
             let committed = with_timeout(self.store.txn(txn)).await?;
             if !committed.applied {
-                // Another process has written. The follower will report its changes.
+                // Another process has written to the store. The follower will report what that
+                // process changed.
                 return Err(StoreError::Unavailable(
                     "another process changed this host's exports at the same time".to_owned(),
                 ));

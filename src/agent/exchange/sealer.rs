@@ -30,7 +30,7 @@ pub(super) struct Sealer {
     host: HostName,
     key: Option<Arc<PrivateKey>>,
     keys: watch::Receiver<SealKeys>,
-    /// Set to true to follow the keys of all hosts.
+    /// While this is true, the agent watches the public keys of all hosts.
     seals: watch::Sender<bool>,
     /// The exports that were sealed last, the keys that were used, and the result.
     last: Option<(Vec<WantedExport>, Recipients, Arc<[WantedExport]>)>,

@@ -32,7 +32,7 @@ struct Switched {
     refused: Mutex<Option<String>>,
     /// All attempted transactions.
     tried: Mutex<Vec<Txn>>,
-    /// All prefixes that were read. A `*` marks reads without values.
+    /// All prefixes that were read. A prefix is marked with `*` if it was read without values.
     read: Mutex<Vec<String>>,
     /// All watched prefixes, with the number of reported changes.
     reported: Arc<Mutex<Vec<(String, usize)>>>,

@@ -68,8 +68,8 @@ impl Unsynced {
         Some(std::mem::take(&mut self.folders))
     }
 
-    /// Records the result of a sync. A failure is final. The kernel reports it only once, so the
-    /// next sync would succeed even though data was lost.
+    /// Records the result of a sync. A failure is never cleared. The kernel reports it only once,
+    /// so the next sync would succeed even though data was lost.
     fn ended(&mut self, synced: Synced) {
         self.busy = false;
         self.failure = synced.err();
@@ -102,7 +102,7 @@ impl DiskSync {
         self.unsynced.failure.as_ref()
     }
 
-    /// Waits for the result of the running sync, or for ever if there is none.
+    /// Waits for the result of the running sync. If no sync is running, waits for ever.
     pub(crate) async fn next(this: &mut Option<Self>) -> Synced {
         let Some(task) = this.as_mut().and_then(|durable| durable.task.as_mut()) else {
             return std::future::pending().await;

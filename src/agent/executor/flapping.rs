@@ -46,7 +46,7 @@ struct RecentChanges {
 
 impl RecentChanges {
     /// How long the resource must stay idle before `soon` is reset. The time is longer after a
-    /// repair, because the conflict may be with another agent that also delays its runs.
+    /// repair, because the other side of the conflict may be an agent that delays its own runs too.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }

@@ -7,7 +7,7 @@ use crate::engine::VertexId;
 use crate::ident::ResourceId;
 use crate::kind::Outcome;
 
-/// The last result of each resource that failed or would be changed, with the generation of its
+/// For each resource that failed or would be changed: its last result and the generation of its
 /// vertex.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedResults(HashMap<ResourceId, (u64, Result<Outcome, String>)>);

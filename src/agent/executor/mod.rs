@@ -1,4 +1,5 @@
-//! Runs the graph: sends the events of this machine to the engine, and carries out its commands.
+//! Runs the graph: sends this machine's events to the engine, and carries out the engine's
+//! commands.
 
 pub(crate) mod disk_sync;
 pub(crate) mod flapping;
@@ -52,7 +53,7 @@ pub(super) struct Executor {
     sources: EventSources,
     received: ReceivedValues,
     logged: LoggedResults,
-    /// Changes that are not on the disks yet, with `--durable`.
+    /// With `--durable`, tracks the changes that are not on the disks yet.
     pub(super) disk_sync: Option<DiskSync>,
     engine_says: EngineState,
     news: ExecutorNews,

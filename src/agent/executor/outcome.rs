@@ -68,7 +68,7 @@ impl Executor {
         }
     }
 
-    /// Logs when another program or host keeps changing the object that a resource manages.
+    /// Logs a warning if another program or host keeps changing the object that a resource manages.
     fn note_flapping(&mut self, finished: &RunEnd) {
         let vertex = &finished.vertex;
         let changed = matches!(finished.result, Ok(Outcome::Changed(_))) && !finished.refreshed;

@@ -27,7 +27,8 @@ pub(crate) struct ReceivedValues {
 pub(crate) struct ResourceForRun {
     /// The resource, or why the kind rejects the received values.
     pub(crate) result: Result<Arc<dyn Resource>, String>,
-    /// Whether the received values changed the resource's watches, which must then be set again.
+    /// Whether the received values changed what the resource watches. If so, the watches must be
+    /// set again.
     pub(crate) rearm: bool,
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct Runs {
     pool: Pool<RunEnd, OpenDirectories>,
     /// Runs that wait for a thread.
     pub(super) queue: RunQueue,
-    /// Runs that were cancelled because of their timeout, with that timeout.
+    /// The timeout of each run that was cancelled for taking too long.
     pub(super) late: HashMap<RunId, Duration>,
     /// How many blocking runs the pool has not returned yet.
     ready: usize,

@@ -28,8 +28,8 @@ pub(super) struct GraphFile {
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// The digest of the exports that the failed compilation used. Set only if the newest version
-    /// of the file does not compile.
+    /// The digest of the exports that were used in the failed compilation. Set only if the newest
+    /// version of the file does not compile.
     pub(super) refused_with: Option<String>,
     /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,
@@ -200,8 +200,8 @@ impl GraphFile {
         true
     }
 
-    /// Records that the graph does not compile, and logs the reason unless it is unchanged.
-    /// `exports` is the digest of the current exports.
+    /// Records that the graph does not compile. Logs the reason if it differs from the previous
+    /// reason. `exports` is the digest of the current exports.
     pub(super) fn refuse(&mut self, findings: &[Diagnostic], exports: String) {
         let why = findings.first().map(|one| one.message.clone());
         if self.error != why {
@@ -211,7 +211,8 @@ impl GraphFile {
         self.refused_with = Some(exports);
     }
 
-    /// Records that the file cannot be read or parsed, and logs the reason unless it is unchanged.
+    /// Records that the file cannot be read or parsed. Logs the reason if it differs from the
+    /// previous reason.
     pub(super) fn refuse_text(&mut self, refused: FileRefused) {
         self.retries = false;
         if self.error.as_ref() != Some(&refused.summary) {

@@ -11,7 +11,7 @@ use crate::graph::{PathOf, Program};
 use crate::yaml::{self, Part, Piece, Seams};
 
 /// The size of the pieces into which the text is split. Larger pieces cost memory, since a parsed
-/// piece needs ten times the size of its text. With smaller pieces, the overhead exceeds the time
+/// piece is ten times as large as its text. With smaller pieces, the overhead exceeds the time
 /// saved.
 const PIECE_BYTES: usize = 16 << 10;
 

@@ -44,8 +44,8 @@ impl ParsedFile {
         ParsedFile { text, program: Arc::new(program), seams, deploy: None }
     }
 
-    /// Frees the data that is only needed to reload the file quickly. Reloads are rare if the agent
-    /// does not watch its file. Without this data, a reload parses the whole file.
+    /// Frees the data that is only needed to reload the file quickly. Without this data, a reload
+    /// parses the whole file. But reloads are rare if the agent does not watch its file.
     pub(crate) fn forget_text(&mut self) {
         (self.text, self.seams) = (String::new(), Seams::default());
     }

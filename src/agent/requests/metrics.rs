@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The listening server. It stops when this is dropped.
+/// The listening server. Dropping this value stops the server.
 #[derive(Debug)]
 pub(crate) struct Listener {
     task: AbortHandle,
@@ -43,7 +43,7 @@ impl Drop for Listener {
     }
 }
 
-/// Serves the metrics that the agent's loop returns through `sender`.
+/// Serves the metrics. The server requests them from the agent's loop through `sender`.
 pub(crate) fn listen(
     listener: TcpListener,
     sender: mpsc::Sender<socket::Request>,

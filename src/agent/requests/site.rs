@@ -236,7 +236,7 @@ impl SiteRequests {
         }
     }
 
-    /// Whether the store contains any data about this host, even if it is only a label.
+    /// Whether the store contains any data about this host. A label is enough.
     async fn is_listed(&self, host: &HostName) -> Result<bool, Refusal> {
         let key = host_key(host);
         Ok(exact(self.store.range(&key).await?, &key).is_some() || self.is_known(host).await?)
@@ -290,7 +290,7 @@ impl SiteRequests {
         Err(conflict(&key))
     }
 
-    /// Writes a key if it still has this revision. `None` means that the key must not exist.
+    /// Writes a key if it still has this revision. If `revision` is `None`, the key must not exist.
     async fn swap(&self, key: &str, revision: Option<i64>, op: Op) -> Result<bool, Refusal> {
         let when = match revision {
             Some(revision) => Compare::Revision(key.to_owned(), revision),

@@ -11,7 +11,7 @@
 //! - `{"accept":WHAT}` makes the agent trust a replaced store, or lets a collect rule drop more
 //!   exports than its `max_drop` allows.
 //!
-//! The number of clients that watch is limited.
+//! Only a limited number of clients can watch at the same time.
 
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
@@ -49,7 +49,7 @@ const PUSH_PAUSE: Duration = Duration::from_millis(250);
 /// How often a watching client gets new data about other hosts. The agent does not watch this data,
 /// so it has to poll the store.
 const OTHERS_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a connection could not be accepted.
+/// How long to pause after a failure to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The topics that a client can request.

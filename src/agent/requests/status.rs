@@ -186,7 +186,7 @@ impl Agent {
             // How many times in a row another program has reverted the resource. Null without a
             // conflict.
             "changed_back": self.executor.runs.flapping.changed_back(id, Instant::now()),
-            // Includes the next retry. Null if the number is unlimited.
+            // The number of retries left, including the next one. Null if retries are unlimited.
             "retries_left": one.retry.and_then(|next| next.left),
         })
     }

@@ -31,13 +31,13 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// If a restarted command prints nothing, its error is cleared after it has run for this long. If
+/// If a restarted command prints nothing, it must run for this long before its error is cleared. If
 /// the pause before the restart was longer than this time, the command must run for as long as that
 /// pause. A command that fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// How long output is read after the command has ended. The time is limited, because a background
-/// process may keep the pipes open.
+/// How long to keep reading output after the command has ended. The time is limited, because a
+/// background process may keep the pipes open.
 const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 
 /// How many bytes are read at a time.

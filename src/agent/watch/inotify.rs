@@ -155,8 +155,8 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// Announced renames whose first inotify event has arrived. Maps the cookie of that event to
-    /// the watch ID.
+    /// The announced renames for which the first inotify event has arrived. Maps the cookie of that
+    /// event to the watch ID.
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -346,7 +346,7 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Records writes to files that are still open, but only for files that are watched
+    /// Records a write to a file that is still open. This applies only to files that are watched
     /// individually. For a watch on a whole directory, a file is reported only when it is closed.
     /// Otherwise, a log that stays open for days would keep causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {

@@ -438,8 +438,9 @@ impl PathRegistry {
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // If a directory is unreadable, only changes to its direct entries are missed. The
-                // loop therefore clears this error if a deeper directory is watched.
+                // If a directory is unreadable, only changes to its direct entries are missed.
+                // Changes in a deeper directory are still seen if that directory is watched. In
+                // that case, the loop clears this error.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -583,7 +584,8 @@ fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
 }
 
 /// Whether this is the name of one of the agent's temporary files. Such files are reported only to
-/// IDs that request the exact name. Otherwise, a failing run would trigger itself for ever.
+/// IDs that request the exact name. Otherwise, the temporary file of a failing run would trigger
+/// the next run, for ever.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

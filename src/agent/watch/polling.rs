@@ -58,7 +58,8 @@ impl Polled {
     }
 }
 
-/// Hashes the state of a path, with its entries as far as `scope` includes them.
+/// Hashes the state of a path and of the entries below it. `scope` decides which entries are
+/// included.
 fn stamp(path: &Path, scope: Scope) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mut left = ENTRIES_MAX;

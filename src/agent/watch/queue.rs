@@ -1,6 +1,6 @@
 //! Reads file events from inotify. An event is irrelevant if it concerns no watched path. If many
-//! reads in a row return only irrelevant events, the reader pauses between reads. Events during a
-//! pause stay in the kernel's queue and are read after it.
+//! reads in a row return only irrelevant events, the reader pauses between reads. Events that
+//! arrive during a pause stay in the kernel's queue until the pause ends.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};

@@ -37,7 +37,7 @@ struct OtherWatches {
     /// The IDs of all paths but the first.
     paths: Vec<u64>,
     commands: Vec<u64>,
-    /// The commands that have not reported yet whether they have started.
+    /// The commands that have not yet reported a successful or failed start.
     starting: BTreeSet<u64>,
     keys: Vec<String>,
     /// How many timers the vertex has in its current epoch.
@@ -141,8 +141,8 @@ impl Watches {
         id < SOURCE_IDS
     }
 
-    /// Watches the current targets of the symbolic links that lead to the graph file and the
-    /// `--collect` file.
+    /// If the graph file or the `--collect` file is reached through symbolic links, watches the
+    /// current targets of these links.
     pub(crate) async fn follow_links(&mut self) {
         for at in 0..self.sources.len() {
             let (path, known) = &self.sources[at];

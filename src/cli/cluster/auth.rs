@@ -1,5 +1,5 @@
-//! `quorate cluster auth` manages etcd authentication. When it is enabled, each host can write only
-//! its own keys.
+//! `quorate cluster auth` manages etcd authentication. When authentication is enabled, each host
+//! can write only its own keys.
 
 use std::collections::BTreeSet;
 

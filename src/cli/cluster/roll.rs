@@ -23,8 +23,8 @@ sync for --pause seconds. The cluster must also be able to keep its quorum while
 down. A restarted \
 agent keeps its process ID and its arguments.";
 
-/// How often to poll the cluster. No event reports that the members are healthy and in sync with
-/// the leader.
+/// How often to poll the cluster. Polling is needed because there is no event that signals when the
+/// members are healthy and in sync with the leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timing and safety options of a rolling restart.

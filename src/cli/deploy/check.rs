@@ -21,8 +21,8 @@ use crate::matching::ThisHost;
 use crate::spec::Value;
 use crate::store::Store;
 
-/// A placeholder for the directory that holds the input files of a deploy during the check. A real
-/// host keeps the files in its state directory.
+/// During the check, this placeholder stands for the directory that holds a deploy's input files. A
+/// real host keeps the files in its state directory.
 const PLACE: &str = "/deployed";
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
 /// first.
@@ -112,7 +112,7 @@ pub(super) struct Checked {
 /// A change to check: a new deploy or a rollback.
 pub(super) struct Change<'a> {
     pub(super) after: &'a Deploys,
-    /// The number and the files of the deploy that is not in the store yet.
+    /// The new deploy, which is not in the store yet: its deploy number and its files.
     pub(super) new: Option<(u64, &'a Directory)>,
     /// Whether to list the changed resources. This needs the files of the previous deploys.
     pub(super) lists_changes: bool,

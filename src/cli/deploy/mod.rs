@@ -368,7 +368,7 @@ fn some_host_follows(known: &Known, connected: &Connected) -> Result<(), Command
     )))
 }
 
-/// Prints all mistakes and fails if there are any. Also fails if no host has a graph file.
+/// If there are mistakes, prints all of them and fails. Also fails if no host has a graph file.
 fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), CommandError> {
     if !checked.mistakes.is_empty() {
         let count = counted(checked.mistakes.len(), "error");

@@ -80,7 +80,7 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
     // If etcd authentication is on, treat all exports as authenticated. The check predicts the
-    // state after the deploy, in which each host has written its own exports.
+    // state after the deploy. By then, each host has written its own exports.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -65,8 +65,8 @@ pub(super) async fn run(
     new.apply_in_stages(stages).await
 }
 
-/// Fails if a host that got the deploy in an earlier step is now offline, because the deploy may
-/// have cut it off.
+/// Fails if a host got the deploy in an earlier step and is now offline. The deploy may have cut
+/// that host off.
 fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError> {
     let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
     match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {

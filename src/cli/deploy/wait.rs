@@ -80,8 +80,8 @@ pub(super) async fn wait(
     }
 }
 
-/// Updates `hosts` from one event of a watch. If the event replaces all keys, first calls `clear`
-/// for each entry of `hosts` to drop the entry's old value.
+/// Updates `hosts` from one event of a watch. If the event replaces all keys, the function first
+/// drops the old values: it calls `clear` on each entry of `hosts`.
 fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {
         FollowEvent::Reset(all) => {

@@ -230,8 +230,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// Returns the keys that can be deleted. They hold old deploys that are not needed by any known
-/// host, or uploaded data without a deploy.
+/// Returns the keys that can be deleted. Each key belongs either to an old deploy that no known
+/// host needs, or to an upload without a deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;

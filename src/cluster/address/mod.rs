@@ -41,9 +41,10 @@ pub struct Typed<'a> {
 /// The checked URLs of an agent: listen URLs, advertised URLs and seeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
-    /// The URLs to listen on for clients. Host names in these URLs are not resolved yet.
+    /// The URLs on which etcd listens for clients. Host names in these URLs are not resolved yet.
     pub listen_client: Vec<Url>,
-    /// The URLs to listen on for members. Host names in these URLs are not resolved yet.
+    /// The URLs on which etcd listens for other members. Host names in these URLs are not resolved
+    /// yet.
     pub listen_peer: Vec<Url>,
     /// The advertised client URLs.
     pub client: Vec<String>,

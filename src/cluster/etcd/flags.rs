@@ -109,9 +109,9 @@ pub struct Child<'a> {
     pub timers: Timers,
     /// The absolute path of the data directory.
     pub data_dir: &'a str,
-    /// The URLs to listen on for clients, with IP addresses only.
+    /// The URLs on which etcd listens for clients. They contain IP addresses, not host names.
     pub listen_client: &'a [String],
-    /// The URLs to listen on for members, with IP addresses only.
+    /// The URLs on which etcd listens for members. They contain IP addresses, not host names.
     pub listen_peer: &'a [String],
     /// The advertised client URLs.
     pub client: &'a [String],

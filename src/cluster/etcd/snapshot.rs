@@ -1,5 +1,5 @@
-//! Rules for snapshot files: their names, which of them are kept, when the next one is due, and
-//! whether one is complete.
+//! Rules for snapshot files: how they are named, which files are kept, when the next snapshot is
+//! due, and whether a file is complete.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -9,7 +9,7 @@ use crate::cluster::time;
 /// How many snapshots are kept in a state directory. The limit applies separately to manual and to
 /// automatic snapshots.
 pub const KEPT: usize = 5;
-/// The word in a file name that marks a manually requested snapshot.
+/// The file name of a manually requested snapshot contains this word.
 pub const ASKED: &str = "asked";
 /// The disk space, in bytes, that snapshots must leave free for etcd. etcd's write-ahead log grows
 /// in files of 64 MiB, and etcd exits if it cannot write the next file.
@@ -48,8 +48,8 @@ pub fn name(at: u64, why: &str) -> String {
     format!("{}T{}Z-{at}-{why}{END}", &date[..8], &date[8..])
 }
 
-/// Returns when and why a snapshot was saved, from its file name. Returns `None` if the file is not
-/// a snapshot.
+/// Reads a snapshot's file name to find out when and why the snapshot was saved. Returns `None` if
+/// the file is not a snapshot.
 pub fn parse(name: &str) -> Option<(u64, String)> {
     let mut parts = name.strip_suffix(END)?.splitn(3, '-');
     let (date, at, why) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?);

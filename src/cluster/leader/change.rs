@@ -1,6 +1,6 @@
-//! Opens, continues and closes tickets. A ticket is the record of one membership change in the
-//! store. When the controller requests a change, etcd's response can be lost. The controller
-//! therefore checks the member list to learn whether the change was made.
+//! Opens, continues and closes tickets. A ticket is a record in the store that describes one
+//! membership change. When the controller requests a change, etcd's response can be lost. The
+//! controller therefore checks the member list to learn whether the change was made.
 
 use std::time::Duration;
 

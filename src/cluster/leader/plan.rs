@@ -117,8 +117,8 @@ pub fn size(text: &str) -> Result<u16, String> {
     }
 }
 
-/// Returns a note if the desired size `n` is even: `n` voters tolerate no more failures than
-/// `n - 1`. `to` is the number of voters that the cluster will really have.
+/// Returns a note if the desired size `n` is even, because `n` voters then tolerate no more
+/// failures than `n - 1` voters. `to` is the number of voters that the cluster will really have.
 pub fn even(n: u16, to: usize) -> Option<String> {
     let odd = n.checked_sub(1).filter(|odd| n.is_multiple_of(2) && *odd > 0)?;
     let lose = Votes { voters: n.into(), up: n.into() }.tolerance();

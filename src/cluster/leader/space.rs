@@ -65,8 +65,8 @@ pub struct SpaceUsage {
     pub leader: u64,
     /// How many voters may fail before writes stop.
     pub tolerance: usize,
-    /// The members that have raised the alarm for a full store. Until these alarms end, the store
-    /// accepts no writes.
+    /// The members that have raised the NOSPACE alarm because the store is full. Until these alarms
+    /// end, the store accepts no writes.
     pub full: Vec<u64>,
     /// The store's revision.
     pub revision: i64,

@@ -56,8 +56,8 @@ pub fn next(end: EtcdExit) -> AfterExit {
         Cause::Logged(Class::Removed) => AfterExit::Rejoin("removed"),
         // A joining member has no data that could be lost, and it blocks other hosts from joining.
         // So after a failure, the host discards this member and asks to join again. A version error
-        // gets no special treatment here, because etcd reports the same error when it contacts a
-        // member that is down.
+        // gets no special treatment here, because etcd also reports a version error when it
+        // contacts a member that is down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,

@@ -209,7 +209,7 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // If a host is not a member yet, the deletion of its nomination tells it that it was removed.
+    // A host that is not a member yet learns of its removal from the deletion of its nomination.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -346,8 +346,8 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // The host asked for the removal of its member and got no answer, so the first failed join is
-    // not counted.
+    // After the first failed join, the host asked for the removal of its member. The request got no
+    // answer, so that failure is not counted.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

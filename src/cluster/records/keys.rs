@@ -1,10 +1,9 @@
 //! The keys of the cluster in the store, and the JSON records stored under them.
 //!
-//! Parsing returns `None` for a record that this quorate version cannot read. Only fields that are
-//! missing from the records of older versions have a default. Deadlines are not stored as times of
-//! day, since the clocks of hosts differ. A deadline is a number of seconds, counted from when a
-//! host first sees the record. [`crate::cluster::leader::writes`] shows which host writes which
-//! record.
+//! Parsing returns `None` for a record that this quorate version cannot read. A field has a default
+//! only if the records of older versions lack that field. Deadlines are not stored as times of day,
+//! since the clocks of hosts differ. A deadline is a number of seconds, counted from when a host
+//! first sees the record. [`crate::cluster::leader::writes`] shows which host writes which record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -254,7 +253,7 @@ pub struct VolunteerRecord {
     pub client: Vec<String>,
     /// When the host first made its offer, in seconds since 1970; used only to sort spares.
     pub since: u64,
-    /// How many seconds the host asks to wait before it is nominated.
+    /// The delay that the host requests before its nomination, in seconds.
     #[serde(default)]
     pub not_before: u64,
     /// The version of the host's etcd program.

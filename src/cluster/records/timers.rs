@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// etcd's heartbeat interval and election timeout, in milliseconds. The leader sends heartbeats. If
-/// they stop for the length of the timeout, the other members elect a new leader.
+/// no heartbeat arrives within the election timeout, the other members elect a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timers {
     /// The heartbeat interval.

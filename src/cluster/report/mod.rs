@@ -133,7 +133,7 @@ pub struct Health {
     pub index: u64,
     /// The index of the last log entry that the member has applied.
     pub applied: u64,
-    /// How many log entries the member is behind the longest log.
+    /// How far the member's log lags behind the longest log, in entries.
     pub lag: u64,
     /// The size of the member's data.
     pub db_bytes: u64,

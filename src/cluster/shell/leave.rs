@@ -24,7 +24,7 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 use crate::store::Store;
 
-/// How long a host may be absent after a clean stop before it counts as dead.
+/// After a clean stop, a host may be absent for this long before it counts as dead.
 const AWAY: Duration = Duration::from_secs(600);
 
 /// How often the only voter polls the member list while it waits for a replacement.
@@ -259,8 +259,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // Keep an existing absence record if it allows a longer absence. Only `quorate cluster away`
-    // can have written such a record, because the agent removes the record of an earlier stop at
-    // startup.
+    // can have written such a record. It cannot come from an earlier stop, because the agent
+    // removes those records when it starts.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

@@ -58,8 +58,8 @@ pub struct Config {
     pub flags: ClusterSettings,
     /// The etcd program. If `None`, the agent uses `QUORATE_ETCD` or searches `PATH`.
     pub etcd_path: Option<PathBuf>,
-    /// The program whose hidden `etcd-child` subcommand starts etcd; the default is the running
-    /// program.
+    /// The program that starts etcd through its hidden subcommand `etcd-child`. The default is the
+    /// running program.
     pub child_program: Option<PathBuf>,
 }
 
@@ -101,8 +101,8 @@ pub struct ClusterSettings {
     /// `--insecure-network`: allow `http://` URLs even if other machines can reach them.
     pub insecure_network: bool,
     /// `--dead-after`: how long a voter must be unreachable before the controller replaces it. The
-    /// voter's agent must also have lost the claim to its host name. The default is [`DEAD_AFTER`].
-    /// Only the value on the controller's host takes effect.
+    /// controller also waits until the voter's agent has lost the claim to its host name. The
+    /// default is [`DEAD_AFTER`]. Only the value on the controller's host takes effect.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -339,7 +339,7 @@ impl Context {
         });
     }
 
-    /// Whether enough other voters answered the last probe to form a quorum without this host.
+    /// Whether the other voters that answered the last probe form a quorum without this host.
     fn others_have_quorum(&self) -> bool {
         let Some(member) = self.folder.identity().member else { return false };
         let own = show_id(member);

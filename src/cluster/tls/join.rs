@@ -16,8 +16,8 @@ pub const FLAG: &str = "--join-port";
 pub const CERTIFICATE: &str = "/1/certificate";
 /// The URL path at which a host requests the CA's key.
 pub const AUTHORITY: &str = "/1/authority";
-/// The default join port is the client port plus this offset. The client port plus 1 is usually the
-/// peer port.
+/// The default join port is the client port plus this offset. The offset is not 1, because that
+/// usually gives the peer port.
 const OFFSET: u16 = 2;
 /// The maximum number of names in one certificate. No real host has this many addresses.
 const NAMES: usize = 64;
@@ -111,7 +111,7 @@ pub fn port(client: u16, named: Option<u16>) -> Option<u16> {
     named.or_else(|| client.checked_add(OFFSET))
 }
 
-/// Returns the URL of the join port on the same host as `url`, which is a seed or a client URL.
+/// Returns the URL of the join port on the same host as `url`. `url` is a seed or a client URL.
 pub fn beside(url: &Url, named: Option<u16>) -> Option<Url> {
     let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.clone() };
     let port = port(url.port, named)?;

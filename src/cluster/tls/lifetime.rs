@@ -29,7 +29,7 @@ impl Validity {
         Validity { from: now.saturating_sub(back), until: now.saturating_add(lifetime) }
     }
 
-    /// When to renew the certificate. A third of its lifetime is left then, which is enough for
+    /// When to renew the certificate. The last third of its lifetime remains, so there is time for
     /// several attempts.
     pub fn renewal(&self) -> u64 {
         self.until - self.until.saturating_sub(self.from) / 3

@@ -30,7 +30,8 @@ pub fn identity(host: &str) -> String {
     }
 }
 
-/// Returns a deployer's name with its prefix, as used in records and for its etcd user.
+/// Returns a deployer's name with its prefix. Records use this form, and so does the deployer's
+/// etcd user.
 pub fn deployer(name: &str) -> String {
     format!("{DEPLOYER}{}", name.strip_prefix(DEPLOYER).unwrap_or(name))
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// The old CA vouches for the new CA by issuing a certificate for the new CA's key. That
-/// certificate contains this name. No host can request this name.
+/// The old CA vouches for the new CA by issuing a certificate for the new CA's key. This constant
+/// is the name in that certificate. No host can request a certificate with this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].

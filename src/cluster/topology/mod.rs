@@ -79,7 +79,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// Finds the host of a member by the member's nomination, name or peer URL.
+    /// Finds a member's host, using the member's nomination, name or peer URL.
     pub fn host_of(&self, id: u64) -> String {
         let mut orders = self.records.nominations.iter();
         if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {
@@ -153,8 +153,8 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the public keys of all members are recorded, which means that each member has a
-    /// member certificate.
+    /// Whether the public keys of all members are recorded. If so, each member has a member
+    /// certificate.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }

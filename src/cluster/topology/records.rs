@@ -38,7 +38,7 @@ pub struct Records {
     pub cluster: Option<ClusterRecord>,
     /// The desired number of voters.
     pub size: Option<Versioned<SizeRecord>>,
-    /// The record that names the controller, which changes the membership.
+    /// The record that names the controller. The controller changes the membership.
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,

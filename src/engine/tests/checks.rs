@@ -75,8 +75,8 @@ impl Model {
         Ok(())
     }
 
-    /// Returns one of this vertex's locks that has no room for another run. Vertices that are ahead
-    /// in the queue also count as holders of the lock. `before` selects these vertices.
+    /// Returns a lock that this vertex needs and that has no room for another run. Vertices that
+    /// are ahead in the queue also count as holders of the lock. `before` selects these vertices.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -149,7 +149,7 @@ impl Model {
         states
     }
 
-    /// Checks that every run that had to start has started.
+    /// Checks that all required runs have started.
     pub(super) fn check_missing_runs(&self, states: &States<'_>) -> CheckResult {
         let waiting = |id: &&ResourceId| self.obstacle(id, states).is_none();
         let open = !self.paused && !self.stopping;

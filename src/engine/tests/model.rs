@@ -89,7 +89,7 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// `reason` is the clock reading when the latest reason to run arrived. `checked` is the
+    /// `reason` is the clock reading at the arrival of the latest reason to run. `checked` is the
     /// reading at the start of the last finished run.
     pub(super) reason: u64,
     pub(super) checked: u64,

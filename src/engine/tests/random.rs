@@ -42,7 +42,7 @@ enum End {
 enum Op {
     /// A new random graph.
     Graph(u64),
-    /// The current graph with one vertex or edge changed.
+    /// The current graph, with a change to one vertex or edge.
     Change(u64),
     SameGraph,
     Arm(usize),
@@ -359,8 +359,8 @@ impl Schedule {
         Err("the engine never converges".into())
     }
 
-    /// Ends the schedule. The engine must converge with failing runs and with successful runs.
-    /// After that, it must report exactly once that it has stopped.
+    /// Ends the schedule. The engine must converge when all runs fail, and also when all runs
+    /// succeed. After that, it must report exactly once that it has stopped.
     fn finish_schedule(&mut self) -> Result<(), String> {
         if !self.model.stopping && self.model.graph.is_some() {
             self.send(Event::Resume)?;

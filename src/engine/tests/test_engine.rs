@@ -1,5 +1,5 @@
-//! A small test environment for the engine. It activates watches, keeps runs until the test ends
-//! them, and records all commands. Graphs are written as text.
+//! A small test environment for the engine. It activates watches and records all commands. Each run
+//! stays unfinished until the test ends it. Graphs are written as text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Checks the fields that other hosts export, before this host builds a resource from them. A field
-//! with a risky effect needs an entry in the rule's `allow` list (a "consent"). Each field must
-//! have the right type, and paths must stay inside the rule's directory. An invalid value is
-//! rejected, never corrected.
+//! Checks the fields of another host's export, before this host builds a resource from these
+//! fields. A field with a risky effect needs an entry in the rule's `allow` list (a "consent").
+//! Each field must have the right type, and paths must stay inside the rule's directory. An invalid
+//! value is rejected, never corrected.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
     }
 }
 
-/// Fails if `path` is the rule's own directory (`within`) and the export sets its mode, owner or
-/// group.
+/// Fails if `path` is the rule's own directory (`within`) and the export sets the mode, owner or
+/// group of this directory.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {
@@ -44,7 +44,8 @@ pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (Re
     }
 }
 
-/// Returns the directory to which file access is confined, or `None` for `/`, which needs no check.
+/// Returns the directory to which file access is confined. Returns `None` if that directory is `/`,
+/// because no check is needed then.
 pub(super) fn fence(within: &str) -> Option<Arc<Path>> {
     let clean = clean(within);
     (clean != "/").then(|| Path::new(&clean).into())

@@ -22,8 +22,8 @@ struct ChosenCandidate {
 }
 
 /// Returns the resources that win their conflicts, and adds the losing exports to `held`. Also
-/// returns whether any export is blocked by a conflict and may have been applied on this host
-/// before. `candidates` must be sorted by kind and name.
+/// returns whether a conflict blocks an export that this host may have applied before. `candidates`
+/// must be sorted by kind and name.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -160,9 +160,9 @@ fn differing(group: &[Candidate]) -> String {
     all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
 }
 
-/// Groups the resources that manage one path. The members of a group conflict with each other.
-/// Resources that manage different parts of the file, such as lines, conflict only if another
-/// resource manages the whole file.
+/// Takes the resources that manage the same path, and splits them into groups. The members of a
+/// group conflict with each other. Resources that manage different parts of the file, such as
+/// lines, conflict only if another resource manages the whole file.
 fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     let part = |one: &Collected| kind::find(one.id.kind())?.subject(&one.id, &one.fields);
     let Some(parts) = all.iter().map(part).collect::<Option<Vec<String>>>() else {

@@ -17,8 +17,8 @@ use crate::kind::{self, Kind, Power};
 use crate::spec::rule::{Consent, Expect, Gone, Wait};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// How long a rule keeps its previous resources after it has lost more exports than `max_drop`
-/// allows. The rule's `hold` setting overrides this default.
+/// How long a rule keeps its previous resources if the number of exports drops by more than
+/// `max_drop`. The rule's `hold` setting overrides this default.
 const HOLD: Duration = Duration::from_secs(600);
 
 /// The state of each rule, by its ID.

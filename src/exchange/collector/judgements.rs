@@ -128,8 +128,8 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // An export excluded with XC14 stays in `held`. A rule with `gone: freeze` finds it
-                // there and stops keeping the resource.
+                // An excluded export (XC14) stays in `held`. When a rule with `gone: freeze` finds
+                // the export there, the rule no longer keeps the export's resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

@@ -12,8 +12,9 @@
 //! - adds the edges of the rules ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
-//! export. All legacy rules (in mgmt's format) for the same kind act as one rule. That rule takes
-//! the position of the first one. A bad export affects only its own resource.
+//! export. All legacy rules (in mgmt's format) for the same kind act as one rule. The combined rule
+//! takes the position of the first legacy rule for that kind. A bad export affects only its own
+//! resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

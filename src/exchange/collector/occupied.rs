@@ -24,7 +24,8 @@ pub(super) enum Subject {
     Path(PathBuf),
     /// A part of a file, such as one line. Other resources can manage other parts of this file.
     Part(PathBuf, String),
-    /// An object other than a path, such as a store key: the resource kind and the object's name.
+    /// An object that is not a path, for example a store key. The fields are the resource kind and
+    /// the object's name.
     Thing(&'static str, String),
 }
 

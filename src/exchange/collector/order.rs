@@ -1,6 +1,6 @@
-//! Adds the graph edges that collect rules declare. These edges make the collected resources run
-//! before or after other resources. If a rule's edges would create a cycle, the rule's resources
-//! are dropped. All other resources still run.
+//! Adds the graph edges that are declared in `collect` rules. These edges make the collected
+//! resources run before or after other resources. If a rule's edges would create a cycle, the
+//! rule's resources are dropped. All other resources still run.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -72,7 +72,7 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
 }
 
 /// Returns the inverse of a resource that was created since the agent started. If the resource must
-/// not be removed yet, returns it unchanged.
+/// not be removed yet, returns the resource itself.
 fn of_this_run(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -155,8 +155,8 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // Match exports by kind and host, not by name. A rule may have renamed the resource, and the
-    // rule itself may have been edited since then.
+    // Match exports by kind and host, not by name. A rule may have renamed the resource, and
+    // somebody may have edited that rule afterwards.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -178,8 +178,8 @@ fn removal(
 }
 
 /// The resources that the agent must remove after a restart, if no host exports them by then. The
-/// list contains the inverses of the resources in `collected`, and the removals in `before` that
-/// are still pending.
+/// list contains the inverses of the resources in `collected`. It also contains those removals from
+/// `before` that are still pending.
 ///
 /// The list omits this host's own exports. After a restart, they would look withdrawn until the
 /// agent publishes them again. The list also omits any inverse that has a possibly secret field,

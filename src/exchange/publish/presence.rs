@@ -1,6 +1,6 @@
 //! Decides whether this agent may publish under the name of its host. This agent replaces another
-//! one only if the cluster has given the host name to this agent. Otherwise, two agents with one
-//! name would overwrite each other's exports forever.
+//! agent only if the cluster has given the host name to this agent. Without this rule, two agents
+//! with one name would overwrite each other's exports forever.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;

@@ -32,7 +32,8 @@ pub enum Key {
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// A key that keeps exports live for this number of seconds after their host has gone offline.
+    /// A key that keeps a host's exports live after the host has gone offline. The number says for
+    /// how many seconds.
     Lifetime(HostName, u64),
     /// An operator's record about a host.
     Host(HostName),
@@ -69,7 +70,7 @@ pub fn host_info(host: &HostName) -> String {
     format!("{PREFIX}{HOST}/{}", encode_segment(host.as_str()))
 }
 
-/// The key that expires this number of seconds after the host was last online.
+/// The key that expires when the host has been offline for the given number of seconds.
 pub fn lifetime(host: &HostName, seconds: u64) -> String {
     format!("{}/{}", presence(host), Life::For(seconds))
 }

@@ -1,5 +1,5 @@
-//! Decides, for each message about exports, whether it marks the agent's health as degraded. Only
-//! the code at the start of the message counts. These codes are part of the interface.
+//! Decides which messages about exports mark the agent's health as degraded. Only the code at the
+//! start of the message counts. These codes are part of the interface.
 
 /// Whether the message reports a missing resource: an export that is not applied, or an export of
 /// this host that is not published. Exports that a policy or a rule excludes do not count as
@@ -18,7 +18,7 @@ pub fn degrades(message: &str) -> bool {
     }
 }
 
-/// The resources that were not applied because a template failed, according to these messages. The
+/// Searches these messages for resources that were not applied because a template failed. The
 /// reasons are left out, because they could contain secrets.
 pub fn template_failures(messages: &[String]) -> Vec<String> {
     let resource = |message: &String| {

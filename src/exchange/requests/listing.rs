@@ -72,7 +72,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// Adds the fields that were fetched from [`Row::missing_body`], or the reason for a failure.
+    /// Adds the fields that were fetched from [`Row::missing_body`]. If the fetch failed, adds the
+    /// reason instead.
     pub fn add_fields(&mut self, content: Content) {
         self.fields = content.open().map(json_fields);
         if let Some(fields) = &mut self.fields {

@@ -235,9 +235,9 @@ impl Roster {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }
 
-    /// A digest of the exports of all hosts. It also covers whether each host's exports are live
-    /// and have arrived completely. Hosts that have received the same data get the same digest,
-    /// even if they watch different topics.
+    /// A digest of the exports of all hosts. For each host, the digest also covers whether the
+    /// exports are live and have arrived completely. Hosts that have received the same data get the
+    /// same digest, even if they watch different topics.
     pub fn digest(&self) -> String {
         convergence::digest_of_sets(self.summary.said)
     }

@@ -1,5 +1,5 @@
-//! Tests that the roster lists the complete export sets of online hosts, in whatever order the
-//! changes arrive.
+//! Tests that the roster lists the complete export sets of online hosts. The order in which changes
+//! arrive must not matter.
 
 use proptest::prelude::*;
 
@@ -223,9 +223,9 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// The live exports of all hosts that have a publisher record. Hosts without one are left out. The
-/// export set of such a host never becomes complete, so its live exports depend on the order of the
-/// changes.
+/// The live exports of all hosts that have a publisher record. Hosts without a publisher record are
+/// left out. The export set of such a host never becomes complete, so its live exports depend on
+/// the order of the changes.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()
@@ -268,7 +268,7 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Skip the update of the list after some of the changes. One update then covers several
+            // Update the list only after every second change. One update then covers several
             // changes.
             if at % 2 == 0 {
                 roster.catch_up(&mut list);

@@ -1,5 +1,5 @@
-//! Fields of an export that only certain hosts can read. The exporting host seals (encrypts) them,
-//! and the collecting hosts open (decrypt) them.
+//! Sealed fields are export fields that only certain hosts can read. The exporting host seals
+//! (encrypts) them, and the collecting hosts open (decrypt) them.
 //!
 //! Sealing always gives the same bytes for the same fields and keys. An unchanged export is
 //! therefore not written again. The encryption also authenticates the export's address and the
@@ -115,8 +115,8 @@ pub struct Sealer<'a> {
 }
 
 impl Sealer<'_> {
-    /// Encrypts the fields that the export lists in `seal`. If this fails, the result contains the
-    /// reason.
+    /// Encrypts the fields named in the export's `seal` list. If this fails, the result contains
+    /// the reason.
     pub fn seal(&self, export: &WantedExport) -> WantedExport {
         match &export.sealing {
             Sealing::Wanted(names) => self.sealed(export, names).unwrap_or_else(|why| {

@@ -53,7 +53,7 @@ fn sealed(export: &WantedExport) -> WantedExport {
     Sealer { host: &from, key: &key, keys: &keys, since: None }.seal(export)
 }
 
-/// The export of web1 as collecting hosts read it.
+/// The export of web1, in the form that collecting hosts read.
 fn published(export: &WantedExport) -> Decoded {
     let Sealing::Done(seal) = &export.sealing else { panic!("{:?}", export.sealing) };
     let record = Record {

@@ -78,7 +78,7 @@ impl HostRecord {
         *self == HostRecord::default()
     }
 
-    /// Sets and removes labels, or returns the reason why it cannot.
+    /// Sets and removes labels. If that fails, returns the reason.
     pub fn label(
         &mut self,
         set: &BTreeMap<String, String>,

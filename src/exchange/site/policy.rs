@@ -1,6 +1,6 @@
 //! The cluster-wide export policy, which decides what each host may export. Exporting and
-//! collecting hosts both check it. While the policy cannot be read, hosts collect no new exports
-//! and keep their existing ones.
+//! collecting hosts both check it. As long as the policy is unreadable, hosts keep the exports that
+//! they have collected, but collect no new ones.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ struct CompiledPolicyRule {
 }
 
 impl Policy {
-    /// Compiles the policy, or returns the reason why it cannot.
+    /// Compiles the policy. If that fails, returns the reason.
     pub fn judge(&self) -> Result<Judge, String> {
         let rules = match self {
             Policy::Absent => &[][..],

@@ -5,7 +5,7 @@ use super::super::fields::{Reader, mistake};
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
-/// Pairs of a command field and the field that sets the shell for that command.
+/// Each pair names two fields: a command, and the shell for that command.
 const COMMANDS: [(&str, &str); 5] = [
     ("cmd", "shell"),
     ("ifcmd", "ifshell"),
@@ -45,7 +45,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     doubts
 }
 
-/// Finds the first word with shell syntax in the command, such as `|` or `~`.
+/// Finds the command's first word that contains shell syntax, such as `|` or `~`.
 fn for_a_shell(command: &str) -> Option<&str> {
     const SIGNS: [&str; 12] =
         [">", ">>", "<", "<<", "|", "||", "&&", "&", "2>", "2>&1", "&>", "2>>"];

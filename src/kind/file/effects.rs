@@ -27,7 +27,7 @@ use crate::kind::directory::{OpenDirectory, missing};
 /// meantime.
 const TRIES: usize = 3;
 
-/// The mode of missing parent directories that are created.
+/// The mode for newly created parent directories.
 const PARENT_MODE: u32 = 0o755;
 
 /// Checks the path, and corrects it unless this is a dry run.
@@ -36,7 +36,7 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         return Err("cancelled before it started".to_owned());
     }
     let (managed, mover, cancel) = (&cx.managed, &cx.mover, &cx.cancel);
-    // Processing a directory tree is slow, so such a run does not use the cache of open
+    // A run that processes a directory tree is slow, so it does not use the cache of open
     // directories.
     let none = OpenDirectories::default();
     let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
@@ -193,7 +193,7 @@ fn observe(
         EntryKind::Special => Ok(Observed::Special),
         EntryKind::File => match material.is_in(&place, seen, job) {
             Ok(same) => Ok(Observed::File { attributes, same }),
-            // The file was removed or replaced by a link since it was checked.
+            // Since the check, the file has been removed, or a link has replaced it.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Observed::Missing),
             Err(error) if error.raw_os_error() == Some(Errno::ELOOP as i32) => {
                 Ok(Observed::Link { attributes, same: false })

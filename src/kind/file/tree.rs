@@ -1,8 +1,8 @@
 //! Decides which changes are needed below a directory, given its current and its wanted content.
 //!
-//! Paths are relative to that directory. Unwanted entries are removed only with `purge`. A file
-//! replaces a directory, or the reverse, only with `force`. A path stays unchanged if another
-//! resource manages it, or if it is on another file system.
+//! Paths are relative to that directory. Unwanted entries are removed only with `purge`. Only with
+//! `force` can a file replace a directory, or a directory replace a file. A path stays unchanged if
+//! another resource manages it, or if it is on another file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -33,8 +33,8 @@ const SHOWN_MAX: usize = 80;
 /// A command longer than [`SHOWN_MAX`] is cut to this many characters.
 const SHOWN_OF_LONG: usize = 60;
 
-/// The number of output bytes that are kept to be compared or sent. This is well below the store's
-/// size limit for a value.
+/// How many bytes of output are kept, so that the output can be compared or sent. This is well
+/// below the store's size limit for a value.
 pub(super) const OUTPUT_MAX: usize = 64 << 10;
 
 /// How long a process group may clean up after the first signal, before it is killed.
@@ -215,7 +215,7 @@ pub(super) async fn run(
     Ok(said.ended(status))
 }
 
-/// Waits until all output is read, but not for background processes that keep the pipe open.
+/// Waits until all output is read. Does not wait for background processes that keep the pipe open.
 async fn drain(pumps: &mut JoinSet<()>) {
     let drained = timeout(DRAIN_LIMIT, async { while pumps.join_next().await.is_some() {} }).await;
     if drained.is_err() {

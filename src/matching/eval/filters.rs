@@ -1,7 +1,7 @@
 //! The filters that expressions can use after `|`.
 //!
 //! Each filter charges the evaluation's budget before it reads or creates data. Filters never add a
-//! level of nesting: each item in a result is either an item of the input, a text or a number.
+//! level of nesting: each item in a result is a text, a number or an item of the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -164,8 +164,8 @@ impl Endpoints {
         self.guard().expected
     }
 
-    /// Returns the URL at which another cluster last answered, and that cluster's ID. Returns
-    /// `None` if the URL is no longer in the list.
+    /// Returns the URL and the cluster ID of the last answer that came from another cluster.
+    /// Returns `None` if the URL is no longer in the list.
     pub fn foreign(&self) -> Option<(String, u64)> {
         let inner = self.guard();
         inner.foreign.clone().filter(|(url, _)| inner.urls.contains(url))

@@ -39,8 +39,8 @@ const MAX_PAGE: i64 = 4_000;
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
-/// The target size of a page in bytes. The entry sizes on one page determine how many entries are
-/// requested for the next page.
+/// The target size of a page in bytes. The sizes of the entries on one page determine how many
+/// entries are requested for the next page.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than the time needed to detect a failed
 /// leader and elect a new one.

@@ -1,10 +1,10 @@
 //! Reads only the resources that an edit has changed.
 //!
 //! The lines from the first to the last changed resource are read as a separate list. Their two
-//! parent keys, `resources:` and the kind, are prepended with the original indentation. The parser
-//! then reads the lines exactly as it would in the whole text. If the lines are not a list of
-//! resources, or cause any error or warning, the caller must read the whole text. Mistakes are
-//! reported only when the whole text is read.
+//! parent keys, `resources:` and the kind, are put in front of them and keep their original
+//! indentation. The parser then reads the lines exactly as it would in the whole text. If the lines
+//! are not a list of resources, or cause any error or warning, the caller must read the whole text.
+//! Mistakes are reported only when the whole text is read.
 
 use std::ops::Range;
 
@@ -26,8 +26,8 @@ pub struct Edit {
     /// The new versions of the changed resources.
     pub resources: Vec<ResourceSpec>,
     /// Whether the edit leaves the relations between resources unchanged. This requires the same
-    /// resources in the same order, with the same `export` and `recv`. None of the changed
-    /// resources may have `hosts`.
+    /// resources in the same order, with the same `export` and `recv`. In addition, the changed
+    /// resources must not have `hosts`.
     pub in_place: bool,
     replaced: Range<usize>,
     starts: Vec<usize>,

@@ -3,9 +3,9 @@
 //! The places to cut are guessed from the indentation, and the parser confirms each cut. Before a
 //! piece is parsed, the parent keys of its first entry are prepended, and an empty entry is
 //! appended. A cut is valid if the empty entry ends up last in the expected list, with that list's
-//! indentation. After a valid cut, the parser starts the next piece in the state that it would have
-//! there when reading the whole text. After an invalid cut, an error or a warning, the caller must
-//! read the whole text. Mistakes are reported only when the whole text is read.
+//! indentation. After a valid cut, the parser starts the next piece in the same state as if it had
+//! read all the preceding text. After an invalid cut, an error or a warning, the caller must read
+//! the whole text. Mistakes are reported only when the whole text is read.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -130,8 +130,8 @@ impl<'a> KeyPath<'a> {
         (starts == [at] && dash == self.dash).then_some(())
     }
 
-    /// The number of YAML values that the prepended lines add: one for the top-level map, and two
-    /// for each key with its value.
+    /// The number of YAML values that the prepended lines add. The top-level map counts as one, and
+    /// each key-value pair counts as two.
     fn values(self) -> usize {
         1 + 2 * self.keys().count()
     }

@@ -92,8 +92,8 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
 }
 
 /// The first byte of each entry's line, and the common indentation of the dashes. `None` if the
-/// dashes are not aligned, or if an entry is preceded on its line by anything other than
-/// indentation and `- `.
+/// dashes are not aligned. Also `None` unless each entry's line has only indentation and `- `
+/// before the entry.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {

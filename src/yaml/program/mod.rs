@@ -46,7 +46,7 @@ pub(super) struct Parts {
 }
 
 /// Reads the top-level sections without checking them against each other. Each YAML node is dropped
-/// once it is read, because the tree of a large file needs more memory than the program.
+/// once it is read. For a large file, the YAML tree needs more memory than the resulting `Program`.
 pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Parts {
     let (mut program, mut shelf) = (Program::default(), ReadSoFar::default());
     let shape = "with `graph: NAME` and `resources:`";

@@ -31,7 +31,8 @@ pub(crate) struct ReadSoFar {
 }
 
 impl ReadSoFar {
-    /// Uses one copy for consecutive resources with equal meta parameters.
+    /// Lets consecutive resources share one copy of their meta parameters, if the parameters are
+    /// equal.
     fn share(&mut self, meta: Meta) -> Arc<Meta> {
         if *self.meta != meta {
             self.meta = Arc::new(meta);

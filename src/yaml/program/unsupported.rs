@@ -1,5 +1,5 @@
-//! Kinds, fields and meta parameters of mgmt that quorate does not support. Messages call them "not
-//! supported yet" instead of "unknown". A test fails if a listed entry has become supported.
+//! Kinds, fields and meta parameters that mgmt has but quorate does not support. Messages call them
+//! "not supported yet" instead of "unknown". A test fails if a listed entry has become supported.
 
 /// Kinds that mgmt's YAML files use.
 const KINDS: [&str; 15] = [

@@ -1,5 +1,6 @@
-//! Reads the `collect` rules of a file. This module reads legacy rules, which have only mgmt's keys
-//! `kind` and `pattern`. The module `rule` reads all other rules, called full rules.
+//! Reads the `collect` rules of a file. This module reads legacy rules. A legacy rule has only the
+//! keys `kind` and `pattern`, as in mgmt. The module `rule` reads all other rules, called full
+//! rules.
 
 pub(crate) mod policy;
 pub(crate) mod rule;

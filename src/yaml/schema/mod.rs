@@ -167,8 +167,8 @@ fn scalar(doc: &str) -> Value {
     json!({"type": ["string", "number", "boolean", "null"], "description": doc})
 }
 
-/// The schema of a boolean. It also lists the YAML 1.1 spellings, which editors with YAML 1.2 read
-/// as text.
+/// The schema of a boolean. It also lists the YAML 1.1 spellings, because an editor that uses YAML
+/// 1.2 reads them as text.
 fn truth() -> Value {
     json!({"anyOf": [
         {"type": ["boolean", "null"]},
@@ -192,7 +192,7 @@ fn rate() -> Value {
     ]})
 }
 
-/// Extends a schema so that it also allows null, which selects the default.
+/// Extends a schema so that it also allows null. A null value selects the default.
 fn nullable(mut schema: Value) -> Value {
     schema["type"] = json!([schema["type"], "null"]);
     schema

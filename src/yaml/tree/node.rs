@@ -43,8 +43,8 @@ pub(crate) enum Data {
         plain: bool,
     },
     List(Vec<Rc<Node>>),
-    /// The entries in file order, with merged entries last. A duplicate key was already reported
-    /// and is included twice.
+    /// The entries in file order, with merged entries last. If a key is duplicated, both entries
+    /// are included. The parser has already reported the duplicate.
     Map(Vec<Entry>),
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Key {
 }
 
 impl Node {
-    /// Whether the value is null, so that the default applies.
+    /// Whether the value is null. For a null value, the default applies.
     pub(crate) fn is_null(&self) -> bool {
         match &self.data {
             Data::Scalar { text, plain: true } => {

@@ -55,8 +55,8 @@ impl Places {
         Places { marks, last: Cell::new((0, Mark { byte: 0, line: 1, line_start: 0 })) }
     }
 
-    /// The position of the character number `index`, starting at 0. An index past the end gives the
-    /// end of the text.
+    /// The position of the character at `index`. Characters are counted from 0. An index past the
+    /// end gives the end of the text.
     fn mark(&self, text: &str, index: usize) -> Mark {
         let last = self.marks.len().saturating_sub(1);
         let at = (index / STRIDE).min(last);

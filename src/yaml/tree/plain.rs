@@ -2,11 +2,11 @@
 //! possible meaning.
 //!
 //! Each line is an entry of a map or an item of a list. Its value is a word, a quoted text on the
-//! same line, or a map of words in braces. There are no comments, no empty lines and only ASCII
-//! characters. Most generated files look like this. Reading them with the YAML parser would take
-//! most of the agent's startup time, at about 150 CPU instructions per byte. The YAML parser still
-//! reads all other texts, including those with mistakes. Both parsers return the same tree with the
-//! same positions. A test compares them.
+//! same line, or a map of words in braces. The text contains only ASCII characters, and has no
+//! comments or empty lines. Most generated files look like this. The YAML parser needs about 150
+//! CPU instructions per byte, so it would spend most of the agent's startup time on these files.
+//! The YAML parser still reads all other texts, including those with mistakes. Both parsers return
+//! the same tree with the same positions. A test compares them.
 
 use std::borrow::Cow;
 
@@ -222,7 +222,7 @@ fn is_words(text: &str) -> bool {
     text.split(' ').all(is_word)
 }
 
-/// The content of a text in single quotes, if it contains no further single quote.
+/// The text between a pair of single quotes. `None` if that text contains another single quote.
 fn single(text: &str) -> Option<&str> {
     let inside = text.strip_prefix('\'')?.strip_suffix('\'')?;
     inside.bytes().all(|byte| is_shown(byte) && byte != b'\'').then_some(inside)

@@ -141,7 +141,7 @@ fn socket(protocol: Option<Protocol>, groups: u32) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
-/// Sends a request and reads the answer, which the kernel has ready immediately.
+/// Sends a request and reads the answer. The kernel answers immediately.
 fn ask(socket: &OwnedFd, request: &[u8]) -> Result<(), Errno> {
     net::send(socket, request, SendFlags::empty())?;
     match receive(socket)?.first() {

@@ -67,7 +67,8 @@ fn nested_attribute(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
 /// packet IDs, not the contents. If the queue is full, packets pass without delay instead of being
 /// lost.
 pub(crate) fn bind() -> Vec<u8> {
-    // NFQA_CFG_F_FAIL_OPEN, and NFQA_CFG_F_GSO: large packets stay in one piece.
+    // The flags are NFQA_CFG_F_FAIL_OPEN and NFQA_CFG_F_GSO. The second flag keeps large packets in
+    // one piece.
     let flags = 5_u32.to_be_bytes();
     let parts = [
         // NFQA_CFG_CMD: NFQNL_CFG_CMD_BIND.

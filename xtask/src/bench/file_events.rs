@@ -44,7 +44,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Waits until `holds` returns true, and checks it after each change. Returns false if the
+    /// Waits until `holds` returns true. Calls `holds` after each change. Returns false if the
     /// deadline `until` passes first.
     pub(super) fn wait(&self, until: Instant, holds: impl Fn() -> bool) -> anyhow::Result<bool> {
         while !holds() {

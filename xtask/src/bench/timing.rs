@@ -1,4 +1,4 @@
-//! Runs graphs whose steps do nothing but sleep. Measures how much longer each run takes than the
+//! Runs graphs whose steps do nothing but sleep. Measures the time by which each run exceeds the
 //! graph's critical path. The graphs are shaped like the chains, diamonds and fans in mgmt's timing
 //! examples, but their steps sleep for less time.
 

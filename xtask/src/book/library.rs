@@ -42,7 +42,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// The path of the built HTML page. mdBook builds each `README.md` as the `index.html` of its
+    /// The path of the built HTML page. In mdBook, each `README.md` becomes the `index.html` of its
     /// folder.
     pub(crate) fn html(&self) -> String {
         let path = self.path.strip_suffix(".md").unwrap_or(&self.path);

@@ -55,8 +55,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches. This also updates the text that
-        /// replaces the wildcard `[..]` on the pages
+        /// Record all output again, even if it still matches. This also updates the text that the
+        /// pages show in place of the wildcard `[..]`
         #[arg(long)]
         fresh: bool,
     },

@@ -1,4 +1,4 @@
-//! Shows the progress of each step of `book build` that takes longer than a second.
+//! If a step of `book build` takes longer than a second, this module shows its progress.
 
 use std::io::{IsTerminal as _, Write};
 use std::sync::Arc;

@@ -149,7 +149,7 @@ pub(crate) fn last(library: &Library) -> Option<Stamp> {
     serde_json::from_str(&text).ok()
 }
 
-/// The stamp of the last full run, if it used the current records and the current commit.
+/// The stamp of the last full run, if that run used the current records and the current commit.
 pub(crate) fn current(library: &Library) -> Option<Stamp> {
     let stamp = last(library)?;
     let here = library.commit()?;

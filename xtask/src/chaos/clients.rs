@@ -132,8 +132,8 @@ impl Store {
         Ok((value, modified))
     }
 
-    /// Reads the final data from the first node that answers: the ID and sequence number in each
-    /// writer's key, and the value of the counter.
+    /// Reads the final data from the first node that answers. Returns the ID and sequence number in
+    /// each writer's key, and the value of the counter.
     pub(super) fn kept(&self) -> anyhow::Result<(BTreeSet<(u8, u64)>, u64)> {
         let mut answer = Err(anyhow::anyhow!("there are no nodes"));
         for node in 0..self.nodes.len() {

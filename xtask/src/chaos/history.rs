@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// A client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Act {
-    /// Create a key from the writer's ID and its next sequence number.
+    /// Create a key from the writer's ID and the writer's next sequence number.
     Put { writer: u8, number: u64 },
     /// Increment the counter to this number, unless another client has changed the counter.
     Swap { to: u64 },

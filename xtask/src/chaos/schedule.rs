@@ -14,8 +14,8 @@ use crate::random::Dice;
 
 /// The shortest and the longest time between two events, in milliseconds.
 const GAP_MS: (u64, u64) = (700, 3500);
-/// On average, one in this many events is a power failure of all nodes. These events are rare,
-/// because no node answers for a while afterwards.
+/// On average, one in this many events is a power failure of all nodes. The schedule keeps power
+/// failures rare, because no node answers for a while afterwards.
 const BLACKOUT: u64 = 24;
 /// A node may leave only if at least this many nodes are running.
 const LEAST: usize = 4;
@@ -215,8 +215,8 @@ struct World {
     /// Whether the desired size was ever set to one voter. The flag is never cleared, because a
     /// later request for more voters can fail.
     alone: bool,
-    /// Whether new nodes need a join token, which only a cluster with a quorum can create. In such
-    /// a cluster, all nodes also get their graph from deploys.
+    /// Whether new nodes need a join token. Creating a token needs a quorum. If the cluster uses
+    /// tokens, all nodes also get their graph from deploys.
     tokens: bool,
     /// Number of deployed directories.
     deploys: u32,
@@ -266,8 +266,8 @@ impl World {
             one(&up, Action::Stop);
             one(&up, Action::Pause);
             // Let a node leave only while no fault is active, because leaving needs the other
-            // nodes. If the cluster may have only one voter, no node leaves. The leaving node could
-            // hold the only copy of the data.
+            // nodes. No node leaves if the cluster might be down to one voter, because that node
+            // could hold the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

@@ -92,8 +92,8 @@ impl Engine {
     }
 
     /// Removes a tag. Removing the last tag also removes the image. Succeeds if the tag does not
-    /// exist. If a container uses the image, keeps the image and returns `false`. This also applies
-    /// to the containers of other users.
+    /// exist. Keeps the image and returns `false` if any container uses the image, even another
+    /// user's container.
     pub(crate) async fn remove_image(&self, tag: &str) -> Answer<bool> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -1,10 +1,10 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! By default, nodes run the debug build of the agent. That build reuses the toolkit's compiled
-//! libraries, which saves minutes of build time. If an up-to-date optimised build exists, nodes run
-//! that build instead. The commands `test`, `package` and `bench` build the optimised agent. This
-//! module runs cargo only if a source file has changed since the last build in this checkout. Cargo
-//! then decides what to rebuild.
+//! By default, nodes run the debug build of the agent. The debug build saves minutes, because it
+//! reuses the toolkit's compiled libraries. If an up-to-date optimised build exists, nodes run that
+//! build instead. The commands `test`, `package` and `bench` build the optimised agent. This module
+//! runs cargo only if a source file has changed since the last build in this checkout. Cargo then
+//! decides what to rebuild.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

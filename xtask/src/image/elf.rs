@@ -52,7 +52,7 @@ pub(crate) fn machine(path: &Path, bytes: &[u8], arch: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// The oldest version of the C library (glibc) that a program runs with, such as `2.34`.
+/// The minimum version of the C library (glibc) that a program needs, such as `2.34`.
 pub(crate) fn c_library(program: &[u8]) -> Option<String> {
     let header = elf::FileHeader64::<LittleEndian>::parse(program).ok()?;
     let sections = header.sections(LittleEndian, program).ok()?;
@@ -84,7 +84,7 @@ pub(crate) fn cut(mut program: Vec<u8>) -> Vec<u8> {
     program
 }
 
-/// The end of the part that is loaded into memory, as an offset in the file.
+/// The file offset at which the program's loadable part ends.
 fn loaded(program: &[u8]) -> Option<usize> {
     let header = elf::FileHeader64::<LittleEndian>::parse(program).ok()?;
     let parts = header.program_headers(LittleEndian, program).ok()?;

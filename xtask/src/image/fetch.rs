@@ -87,7 +87,7 @@ async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(
     Ok(())
 }
 
-/// This machine's architecture, with the name that the distribution and the engine use.
+/// This machine's architecture, as the Linux distribution and the container engine name it.
 pub(crate) fn arch() -> &'static str {
     match std::env::consts::ARCH {
         "aarch64" => "arm64",

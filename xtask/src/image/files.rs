@@ -30,8 +30,8 @@ const TEXTS: [(&str, &str); 6] = [
     ("etc/os-release", "ID=quorate-node\nNAME=\"quorate node\"\nPRETTY_NAME=\"quorate node\"\n"),
 ];
 
-/// Before version 2.34, glibc loads these libraries at run time to resolve names. They are included
-/// if they exist.
+/// Before version 2.34, glibc loads these libraries at run time to resolve names. The libraries are
+/// included if they exist.
 const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
 /// If glibc contains this version symbol, it resolves names without other libraries.
 const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";

@@ -67,7 +67,8 @@ impl Found {
     }
 }
 
-/// The error if a program is neither found nor downloaded. It says how to install the program.
+/// The error for a program that was neither found nor downloaded. The message says how to install
+/// the program.
 pub(crate) fn missing_program(program: &str, arch: &str, why: &str) -> anyhow::Error {
     let package = if program == "etcd" { "etcd-server" } else { "busybox-static" };
     Exit::error(

@@ -30,7 +30,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
 
 const MANUAL: &str = "usr/share/man/man1";
 
-/// Writes all files below `tree`. The agent prints its own completions and manual pages.
+/// Writes all files of the package into `tree`. Runs the agent to generate the completions and
+/// manual pages.
 pub(super) fn collect(agent: &Path, tree: &Path) -> anyhow::Result<()> {
     let program = tree.join("usr/bin/quorate");
     let bytes = fs::read(agent).with_context(|| agent.display().to_string())?;

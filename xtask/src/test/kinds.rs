@@ -142,8 +142,8 @@ impl Runner {
         }
     }
 
-    /// Returns a runner for only the named tests, one after another. Returns `None` if single tests
-    /// cannot be selected.
+    /// Returns a runner that runs only the named tests, one after another. Returns `None` if single
+    /// tests cannot be selected.
     pub(super) fn repeat(&self, names: &[String]) -> Option<Runner> {
         let Runner::Programs { programs, .. } = self else { return None };
         let words = [ALONE, "--exact"].into_iter().map(Into::into);

@@ -62,7 +62,7 @@ fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
     assert!(down.status.success(), "{down:?}");
 }
 
-/// Whether all three nodes report that they are healthy within the time limit.
+/// Whether all three nodes report good health before the time limit expires.
 fn all_healthy(start: Instant) -> bool {
     let filter = "%7B%22health%22%3A%5B%22healthy%22%5D%2C%22label%22%3A%5B%22com.docker.compose.\
         project%3Dquorate-test%22%5D%7D";

@@ -207,8 +207,8 @@ fn engine_ineffective_cut_is_undone_and_exits_with_7() {
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
     let address = demo.expect(0, &["exec", "h2", "--", "hostname -i"]);
-    // Give h1 the address of h2. h1 then answers its own probes to h2, so the partition appears to
-    // have no effect.
+    // Give the address of h2 to h1. Then h1 itself answers the probes that it sends to h2, so the
+    // partition appears to have no effect.
     meddle(&demo, "h1", &format!("ip addr add {}/32 dev lo", address.trim()));
     let text = demo.expect(7, &["partition", "h1", "--from", "h2", "--one-way"]);
     assert!(text.contains("the network cut had no effect and was undone: h1 reached h2"), "{text}");

@@ -393,8 +393,8 @@ fn engine_only_a_missing_node_is_created_again() {
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 204);
     let plan = demo.expect(0, &["up", "--plan"]);
     assert_eq!(plan.lines().count(), 1, "{plan}");
-    // Use `--no-wait`, because the cluster must first declare h2's old etcd member dead before it
-    // replaces that member.
+    // Use `--no-wait` to avoid a wait: the cluster cannot replace h2's old etcd member until it has
+    // declared that member dead.
     demo.expect(0, &["up", "--no-wait"]);
     let after = ["h1", "h2", "h3"].map(started);
     assert_eq!((&after[0], &after[2]), (&before[0], &before[2]));

@@ -21,7 +21,7 @@ use super::relay::LoopPoll;
 /// other runs wait.
 const THREADS_MAX: usize = 16;
 
-/// Another thread starts if jobs are waiting and no running job ends within this time.
+/// If jobs are waiting and no job finishes within this time, the pool starts another thread.
 const STUCK: Duration = Duration::from_millis(100);
 
 /// While more jobs are waiting, results are reported in batches of this size. Reporting a batch

@@ -38,7 +38,7 @@ impl Scene {
         self.watcher.add(id, self.path(name).into(), Scope::Entry).await.unwrap();
     }
 
-    /// Waits for an event of this ID. Skips those of other IDs.
+    /// Waits for an event with this ID. Skips events with other IDs.
     async fn expect(&mut self, id: u64) -> WatchEvent {
         let next = async {
             loop {

@@ -1,4 +1,5 @@
-//! Tests of the path registry with a simulated file system. All commands are run at once.
+//! Tests of the path registry with a simulated file system. The registry's commands are run
+//! immediately.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -111,8 +112,8 @@ impl World {
         self.entry_of(path, Happened::Directory)
     }
 
-    /// Removes a directory with everything in it, as a move to another place does. Its watches
-    /// stay.
+    /// Removes a directory and everything in it, as if it had been moved elsewhere. The directory's
+    /// watches stay.
     fn take(&mut self, path: &str) -> BTreeSet<u64> {
         self.dirs.retain(|dir, _| !dir.starts_with(path));
         self.entry_of(path, Happened::Directory)
@@ -248,7 +249,7 @@ fn tree_is_watched_at_every_depth() {
     assert_eq!(world.registry.watches(), 4, "the root, the tree and two below it");
     assert_eq!(world.entry("/t/a/b/f"), ids(&[1]));
     assert_eq!(world.entry("/other/f"), ids(&[]));
-    // No event reports the directories inside a directory that was moved in.
+    // When a directory is moved in, there are no events for its subdirectories.
     for dir in ["/t/new", "/t/new/x", "/t/new/x/y"] {
         world.inodes += 1;
         world.dirs.insert(dir.into(), world.inodes);

@@ -149,8 +149,8 @@ impl Clocks {
         }
     }
 
-    /// Returns the time at which a voter will count as dead. The voter has not answered since the
-    /// time `since`.
+    /// Returns the time at which an unreachable voter will count as dead. `since` is the time at
+    /// which the voter stopped answering.
     fn dies_at(&mut self, seen: &Topology, host: &str, since: Duration, now: Duration) -> Duration {
         if seen.agent(host).is_some() {
             return since + self.settings.dead_after * WITH_AGENT;
@@ -274,8 +274,8 @@ fn is_older(seen: &Topology, host: &str) -> bool {
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host's current agent and the agent that started this member have different instance
-/// IDs. If so, the member's state directory is lost.
+/// Whether the host's instance ID has changed since this member was started. If so, the member's
+/// state directory is lost.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));

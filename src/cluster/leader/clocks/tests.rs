@@ -39,7 +39,7 @@ pub(in crate::cluster) fn learner(id: u64, host: &str) -> Member {
     Member { learner: true, ..voter(id, host) }
 }
 
-/// Returns `member` with the status of a member that answers.
+/// Returns `member` with its status set as if it had answered.
 fn up(member: Member) -> Member {
     Member { status: Some(answer(member.id)), ..member }
 }
@@ -131,7 +131,7 @@ fn look_at_silence(agent_alive: bool) -> Topology {
     seen
 }
 
-/// Returns the second at which the last voter counts as dead, with one check per second.
+/// Checks once per second, and returns the time at which the last voter counts as dead.
 fn death(seen: &Topology) -> Option<u64> {
     let mut clocks = clocks();
     (0..2_000).find(|n| clocks.observe(seen, seconds(*n)).voters[2].dead)
@@ -200,7 +200,7 @@ fn voter_is_up_with_matching_ids_leader_term_and_log() {
     }
 }
 
-/// A cluster with a learner on h2 that reports this status.
+/// A cluster in which h2 is a learner and reports `status`.
 fn look_at_learner(status: Option<MemberStatus>) -> Topology {
     let mut seen = look();
     seen.members.push(Member { status, ..learner(2, "h2") });

@@ -34,8 +34,8 @@ pub struct Voter {
     /// The voter has asked to leave.
     pub leaving: bool,
     /// The voter was added manually, for example with `etcdctl`. A member that joins through an
-    /// agent has a nomination record and a generated name. A voter counts as manually added if it
-    /// has neither for a whole minute.
+    /// agent has a nomination record and a generated name. A voter counts as manually added if both
+    /// have been missing for a whole minute.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,

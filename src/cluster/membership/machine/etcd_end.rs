@@ -10,7 +10,7 @@ use crate::cluster::membership::{Command, Follows, Health, Wording};
 use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 
-/// How long a member may be without a leader before the status reports the missing leader.
+/// The status reports a missing leader once the member has had no leader for this long.
 const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);

@@ -181,8 +181,8 @@ impl Membership {
         }
     }
 
-    /// Whether the I/O layer has to report changes of this host's name claim. The claim matters
-    /// because the host's offer to run etcd expires with it.
+    /// Whether the I/O layer has to report changes of this host's name claim. When the claim
+    /// expires, the host's offer to run etcd expires too.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }

@@ -50,7 +50,7 @@ pub(crate) struct Private {
     /// Temporary certificates for this etcd. They are needed if the store might have authentication
     /// enabled.
     secured: Option<tls::throwaway::Throwaway>,
-    /// The client URL. etcd answers here only after it has had a leader.
+    /// The client URL. etcd starts to answer at this URL only after a leader has been elected.
     pub(crate) url: String,
     /// The URL where etcd answers as soon as it starts, even without a leader.
     pub(crate) early: String,

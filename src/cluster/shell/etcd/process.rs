@@ -44,8 +44,8 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// The nice value for `etcd --version` if the result is not urgent. This is the lowest priority, so
 /// that more urgent processes run first when many agents start on one machine.
 const LAST: i32 = 19;
-/// How long the version check may take at the lowest priority. After this time, it is repeated at
-/// normal priority, because a busy machine may never run a process with the lowest priority.
+/// How long the version check may take at the lowest priority. A busy machine may never run a
+/// process that has this priority. So after this time, the check is repeated at normal priority.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long an orphaned etcd may take to exit after SIGTERM.
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
@@ -147,8 +147,8 @@ async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, 
 /// Runs the program at `path` with `--version`.
 async fn asked(path: &Path, priority: Option<i32>) -> io::Result<Output> {
     let mut command = scrubbed(Command::new(path));
-    // Turn garbage collection off: this short run does not need it, and it would take a quarter of
-    // the run time.
+    // Turn garbage collection off. It would take a quarter of the run time, and this short run does
+    // not need it.
     command.env("GOGC", "off").arg("--version").kill_on_drop(true);
     let streams = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let child = streams.spawn()?;
@@ -175,8 +175,8 @@ pub(crate) fn scrubbed(mut command: Command) -> Command {
 type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
 /// The only thread that starts children. The kernel sends the parent-death signal as soon as the
-/// thread that started the child ends, even if the process keeps running. tokio may end its threads
-/// early, so they must not start children.
+/// thread that started the child ends, even if the process keeps running. The threads of tokio may
+/// end early, so they must not start children.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
 }

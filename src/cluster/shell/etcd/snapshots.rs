@@ -16,7 +16,7 @@ use crate::cluster::topology::status::Role;
 
 /// The name of the snapshot directory in the state directory.
 const FOLDER: &str = "snapshots";
-/// The pause after a scheduled snapshot could not be saved.
+/// How long to pause after a failure to save a scheduled snapshot.
 const AGAIN: Duration = Duration::from_secs(600);
 
 /// How often to poll the free disk space, since the kernel sends no event when a disk fills up.

@@ -1,6 +1,6 @@
 //! Enables and disables authentication in etcd, and grants rights to hosts. Authentication requires
-//! a cluster with its own CA. Without this CA, no agent could get a certificate for `root`, and
-//! only `root` may change the membership.
+//! a cluster with its own CA. With authentication, only `root` may change the membership. Without
+//! the CA, no agent could get a certificate for `root`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

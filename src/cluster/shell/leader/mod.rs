@@ -36,9 +36,9 @@ mod space;
 const CALM: Duration = Duration::from_secs(1);
 /// The shortest pause before the next check while a learner gets ready.
 const FORMING: Duration = Duration::from_millis(15);
-/// While a learner gets ready, the controller collects store events for this long before its next
-/// check. Every new host causes several events. The delay costs nothing, because the next
-/// membership change has to wait for the learner anyway.
+/// How long the controller collects events from the store before its next check. This delay applies
+/// only while a learner gets ready. Every new host causes several events. The delay costs nothing,
+/// because the next membership change has to wait for the learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. The interval matters only until the
 /// learner opens its port. After that, a probe blocks until the learner answers.
@@ -82,9 +82,9 @@ struct LeaderMemory {
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,
-    /// The most recently logged reasons why hosts have to wait for a membership change.
+    /// The reasons why hosts have to wait for a membership change, as they were last logged.
     said: Vec<String>,
-    /// The membership has changed since old entries were last removed from the history.
+    /// Whether the membership has changed since the history was last shortened.
     changed: bool,
 }
 
@@ -149,8 +149,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Runs the controller's checks while the local etcd serves clients. `written` is the last
-/// explanation of a decision that this host wrote to the store.
+/// Runs the controller's checks while the local etcd serves clients. `written` is the explanation
+/// that this host last wrote to the store.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
     // Connect only to our own etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));
@@ -200,8 +200,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // Also wake up when `claim` changes. The watch on the store is not enough: it reports this
-        // host's new name claim before `claim` is updated.
+        // Also wake up when `claim` changes. The watch on the store is not enough. When this host
+        // claims its name, the watch fires before `claim` is updated.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -258,7 +258,7 @@ async fn look(
     let Some(seen) = topology::read(agent, own, found).await else { return Ok(LookOutcome::Calm) };
     let now = memory.born.elapsed();
     let observation = memory.clocks.observe(&seen, now);
-    // Free space before any write, since a full store rejects writes.
+    // Reclaim space before any write, since a full store rejects writes.
     if space::keep(agent, &seen, &observation, &mut memory.keeper, now).await {
         return Ok(LookOutcome::Acted);
     }

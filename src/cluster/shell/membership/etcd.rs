@@ -61,8 +61,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     let identity = agent.folder.identity();
     let sockets = agent.folder.socket_dir();
     std::fs::create_dir_all(&sockets)?;
-    // Remove the socket that a killed etcd may have left behind. etcd cannot listen while it
-    // exists.
+    // Remove the socket that a killed etcd may have left behind. etcd cannot listen while the old
+    // socket exists.
     drop(std::fs::remove_file(sockets.join("client:0")));
     let data_dir = agent.folder.etcd_dir();
     let arguments = flags::arguments(&Child {
@@ -98,8 +98,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, the function first sleeps for one poll
-/// interval, whose length depends on `after`.
+/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the poll
+/// interval that `after` selects.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,

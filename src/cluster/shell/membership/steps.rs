@@ -1,7 +1,7 @@
-//! The steps of the membership state machine that use the state directory and the store. They
-//! create or find a cluster, offer to run etcd, join after a nomination by the controller, or give
-//! up this host's member. The member list, etcd's cluster token and the current phase are saved
-//! before etcd starts.
+//! The steps of the membership state machine that use the state directory and the store. These
+//! steps create or find a cluster, offer to run etcd, join after a nomination by the controller, or
+//! give up this host's etcd member. The member list, etcd's cluster token and the current phase are
+//! saved before etcd starts.
 
 use std::io;
 use std::time::Duration;

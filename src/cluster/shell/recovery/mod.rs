@@ -26,7 +26,7 @@ const ASK: Duration = Duration::from_secs(3);
 /// The file in the state directory to which an agent writes the result of its recovery.
 const OUTCOME: &str = "recovery.json";
 
-/// Recovers a state directory that no agent uses. It starts its own async runtime.
+/// Recovers a state directory that no agent uses. This function starts its own async runtime.
 ///
 /// # Errors
 /// The same as for [`run`].
@@ -117,9 +117,9 @@ async fn lost_quorum(
     Ok(recovery::sentence(&found, &archive.display().to_string()))
 }
 
-/// Returns the members of the cluster from the state directory. Earlier quorate versions did not
-/// store the list there. If the list is missing, this function starts a temporary etcd on the
-/// existing data and asks that etcd.
+/// Reads the cluster's member list from the state directory. Earlier quorate versions did not store
+/// the list there. If the list is missing, this function starts a temporary etcd on the existing
+/// data and asks that etcd.
 async fn members(
     folder: &StateFolder,
     etcd: &process::Program,

@@ -59,8 +59,8 @@ impl Operator {
         Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
     }
 
-    /// Invalidates all tokens that the given host or deployer has used, so that it cannot reuse
-    /// them.
+    /// Invalidates all tokens that the given host or deployer has used, so that the tokens cannot
+    /// be used again.
     ///
     /// # Errors
     /// The store does not answer.

@@ -20,9 +20,9 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
             // The recovery runs after the agent has stopped, so it has only the certificates in the
-            // state directory. On a host with user-provided certificates, it therefore cannot ask
-            // the other voters whether the quorum is lost. The agent has just asked them, so it
-            // sets `from`, which makes the recovery skip this check.
+            // state directory. On a host with user-provided certificates, the recovery therefore
+            // cannot ask the other voters whether the quorum is lost. But the agent has just asked
+            // them. So the agent sets `from` to make the recovery skip this check.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

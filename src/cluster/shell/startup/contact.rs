@@ -42,8 +42,8 @@ pub(crate) struct Contacted {
 }
 
 /// Rejects seeds that can never accept this host, gets this host's certificate, and contacts all
-/// known hosts. `cold` means that this host is a member that restarts with its data. Such a member
-/// waits only briefly, because the other members may need it for a quorum.
+/// known hosts. `cold` means that this host is already a member and is restarting with its data.
+/// Such a member waits only briefly, because the other members may need it for a quorum.
 pub(crate) async fn make(
     rpc: &Rpc,
     known: &[String],

@@ -134,8 +134,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if this host would create a new cluster because a seed's name wrongly resolves
-/// to this host.
+/// Rejects the start if a seed's name wrongly resolves to this host and the host would therefore
+/// create a new cluster.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {

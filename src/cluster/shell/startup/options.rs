@@ -1,11 +1,11 @@
-//! Formats the agent's cluster options as text, which is stored in the state directory.
+//! Formats the agent's cluster options as text. This text is stored in the state directory.
 
 use crate::cluster::records::timers::Timers;
 use crate::cluster::shell::ClusterSettings;
 use crate::cluster::tls::TlsFlags;
 
-/// Returns the given options, as a user types them. It leaves out the token, which is secret and
-/// not needed by a later start.
+/// Returns the given options, as a user types them. The token is left out, because it is secret and
+/// a later start does not need it.
 pub(crate) fn render(settings: &ClusterSettings) -> Vec<String> {
     // This pattern has no `..`, so that a new option cannot be forgotten here.
     let ClusterSettings {

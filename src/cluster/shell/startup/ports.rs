@@ -11,8 +11,8 @@ use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
 use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
-/// How long the ports of an exiting etcd may stay in use after the process seems to be gone. The
-/// kernel first removes the process's command line from `/proc`, and only then closes the sockets.
+/// How long etcd's ports may stay in use after its process seems to have exited. The kernel first
+/// removes the process's command line from `/proc`, and only then closes the sockets.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);

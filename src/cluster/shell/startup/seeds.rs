@@ -80,8 +80,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
         listen.contains(at) || (listen.iter().any(everywhere) && is_here(at.ip()))
     };
     // A name counts as this host's own name only if it resolves to 127.0.1.1. A name that resolves
-    // to another loopback address may be a mistake. If such a seed were dropped as this host's own,
-    // the host might create a new cluster.
+    // to another loopback address may be a mistake. If the agent took such a seed for this host and
+    // dropped it, the agent might create a new cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

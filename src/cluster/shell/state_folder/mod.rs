@@ -385,8 +385,8 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that names the holder.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // The loop repeats only if the lock file was removed meanwhile, by another agent whose start
-    // failed.
+    // The loop repeats only if another agent has meanwhile failed to start and removed the lock
+    // file.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.

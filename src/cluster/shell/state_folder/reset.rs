@@ -9,8 +9,8 @@ use crate::cluster::shell::{now_seconds, state_folder};
 use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
 
-/// The files that belong to a cluster. `identity.json` is not in this list. It is copied instead of
-/// moved, since it says which host owns the directory.
+/// The files that belong to a cluster. `identity.json` is not in this list. A reset copies that
+/// file instead of moving it, because the file says which host owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
 /// Files about other hosts: their exports, the pending removals of collected resources, and
@@ -43,7 +43,7 @@ pub struct Keep {
     pub others: bool,
 }
 
-/// Forgets the cluster, so that the host can join another one with its present certificates.
+/// Forgets the cluster, so that the host can join another one. The host keeps its certificates.
 ///
 /// # Errors
 /// An agent uses the directory, or the file system reported an error.

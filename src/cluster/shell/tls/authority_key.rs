@@ -65,7 +65,7 @@ async fn take_again(agent: &Context) {
     }
 }
 
-/// Records the public key of this host's self-issued certificate in the store. A certificate can be
+/// Writes the public key of this host's self-issued certificate to the store. A certificate can be
 /// revoked only if its key is recorded.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };

@@ -109,8 +109,8 @@ pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity
     }
 }
 
-/// Returns the SHA-256 of the public key in a certificate that the cluster's CA issued. The key is
-/// a point on P-256, at the end of the `SubjectPublicKeyInfo`.
+/// Returns the SHA-256 of a certificate's public key. The certificate must come from the cluster's
+/// CA. The key is a point on P-256, at the end of the `SubjectPublicKeyInfo`.
 pub(super) fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let described = parsed.subject_public_key_info();
@@ -125,8 +125,8 @@ pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> boo
     parsed.is_ok_and(|one| one.valid_dns_names().any(|known| known == name))
 }
 
-/// Whether the identity name of `host` (a host or a deployer) is the only DNS name in the
-/// certificate.
+/// Whether the certificate's only DNS name is the identity name of `host`. `host` can also be a
+/// deployer.
 pub(super) fn names_only(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().eq([name.as_str()]))

@@ -148,7 +148,7 @@ pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError
     text(flag, file)
 }
 
-/// Reads the first line of a file with a token or a password.
+/// Reads a token or a password from the first line of a file.
 pub(super) fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let text = secret(flag, file)?;
     match text.expose().lines().next().map(str::trim).filter(|line| !line.is_empty()) {

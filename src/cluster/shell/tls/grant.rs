@@ -80,9 +80,9 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address that `name` resolves to. For a connection from
-    /// this machine, `name` may resolve to any of the machine's addresses, since several agents can
-    /// share them.
+    /// Whether the connection comes from an address that `name` resolves to. If the connection
+    /// comes from this machine, it is enough that `name` resolves to any address of the machine.
+    /// The reason is that several agents can share these addresses.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -127,8 +127,8 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
 }
 
 /// Rejects a certificate request that contains a name or address of another running host. The name
-/// or address is still allowed in three cases: the request comes from that address, the sender's
-/// current certificate already contains it, or an operator has allowed hosts to share it.
+/// or address is still allowed if the request comes from that address. It is also allowed if it is
+/// already in the sender's current certificate, or if an operator has allowed hosts to share it.
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,

@@ -43,8 +43,8 @@ const CONNECTIONS_MAX: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after a failure to accept a client or to open the port.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How many times to try to update a token's record if other hosts use the token at the same
-/// moment.
+/// The maximum number of attempts to update a token's record when several hosts use the token at
+/// once.
 const TRIES: usize = 8;
 /// The maximum number of rejections that are logged per minute. The limit keeps clients from
 /// flooding the log.

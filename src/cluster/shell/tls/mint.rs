@@ -40,8 +40,8 @@ pub async fn mint(
     mint_shared(store, state, host, terms, (TokenUse::Join, &[])).await
 }
 
-/// Creates a token for the given purpose. Hosts that use it may share the names and addresses in
-/// `shared` with other hosts.
+/// Creates a token for the given purpose. `shared` lists the names and addresses that a host with
+/// this token may share with other hosts.
 pub(in crate::cluster::shell) async fn mint_shared(
     store: &dyn Store,
     state: &Path,

@@ -219,8 +219,8 @@ impl Credentials {
         Some(Authority::load(material.authority, &key))
     }
 
-    /// Writes all certificates and keys to disk. The certificate is written last, so its presence
-    /// shows that the other files exist.
+    /// Writes all certificates and keys to disk. This host's certificate is written last, so its
+    /// presence shows that the other files exist.
     ///
     /// # Errors
     /// The files cannot be written.
@@ -262,7 +262,7 @@ impl Credentials {
         }
     }
 
-    /// Returns the reason why a seed does not accept this host, if a handshake shows it.
+    /// Returns why a seed does not accept this host, if a handshake shows the reason.
     async fn verdict(&self, addresses: &Addresses) -> Option<TlsError> {
         let material = self.material();
         let shown = probe::Shown {

@@ -1,5 +1,5 @@
-//! Verifies a server against the CA hash in a join token, for hosts that do not have the CA's
-//! certificate yet.
+//! Verifies a server against the CA hash in a join token. A host uses this check until it has the
+//! CA's certificate.
 
 use std::sync::Arc;
 

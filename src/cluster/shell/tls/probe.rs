@@ -36,7 +36,7 @@ pub(super) struct Shown<'a> {
 /// Tries a handshake with a seed that did not answer an etcd request. Returns why the seed rejects
 /// this host, if the handshake reveals a reason.
 pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
-    // Try a plain connection first, which costs less than preparing a handshake.
+    // Try a plain connection first, because connecting costs less than preparing a handshake.
     let there = TcpStream::connect((seed.host.as_str(), seed.port));
     timeout(HANDSHAKE, there).await.ok()?.ok()?;
     let fault = match (seed.tls, shown.material) {

@@ -116,8 +116,8 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
 }
 
 /// Before etcd starts, gets a certificate that marks this host as a member. Voters that run an
-/// earlier quorate version issue an ordinary host certificate instead. As long as the cluster has
-/// such voters, it also accepts ordinary certificates from members.
+/// earlier quorate version issue an ordinary host certificate instead. While such voters remain,
+/// the cluster also accepts members that have an ordinary certificate.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -155,7 +155,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
             // Wait until every host reports its public key. A host without a reported key runs an
-            // earlier quorate version. With `members_only`, such a host could not become a member.
+            // earlier quorate version. Such a host could not become a member once `members_only` is
+            // set.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

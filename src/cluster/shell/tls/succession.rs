@@ -20,7 +20,7 @@ use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, S
 use crate::cluster::tls::token::digest;
 use crate::store::{Op, Store, Txn};
 
-/// The initial and the maximum poll interval while this host waits for another host to finish its
+/// The initial and the maximum poll interval. This host polls until another host has finished its
 /// part of a stage.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
@@ -130,7 +130,7 @@ async fn use_key(agent: &Context, record: &AuthorityRecord) -> Result<(), String
     tls.save().map_err(|why| why.to_string())
 }
 
-/// Whether a CA that this host trusts has signed the key of the new CA.
+/// Whether the key of the new CA was signed by a CA that this host trusts.
 fn is_confirmed(record: &AuthorityRecord, material: &Material) -> bool {
     let confirmed = || -> Result<bool, String> {
         let chain = check::certificates(record.confirmed.as_bytes())?;

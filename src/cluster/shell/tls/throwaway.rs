@@ -22,7 +22,7 @@ pub(in crate::cluster::shell) struct Throwaway {
     pub(in crate::cluster::shell) files: Files,
     /// Connects to this etcd as `root`.
     pub(in crate::cluster::shell) access: Arc<Access>,
-    /// The directory of the files, which is removed when this value is dropped.
+    /// The directory that holds the files. It is removed when this value is dropped.
     _folder: tempfile::TempDir,
 }
 

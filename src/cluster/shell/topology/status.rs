@@ -152,8 +152,8 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Detects that this host's member was removed from the cluster, although the local etcd is still
-/// waiting for a leader. The local etcd cannot learn of the removal if all other members have
+/// Detects the case where this host's member was removed from the cluster but the local etcd is
+/// still waiting for a leader. The local etcd cannot learn of the removal if all other members have
 /// changed their addresses. A single voter may lag and return an old member list, so a quorum of
 /// voters must confirm the removal. Every quorum includes a voter that knows the latest change.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {

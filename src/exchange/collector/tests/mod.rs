@@ -51,7 +51,7 @@ fn value(text: &str) -> Value {
     }
 }
 
-/// An export for all hosts in the default channel, with these labels and fields.
+/// An export with these labels and fields. It uses the default channel and is meant for all hosts.
 fn export(from: &str, id: &str, labels: &[(&str, &str)], given: &[(&str, &str)]) -> Export {
     let (kind, name) = id.trim_end_matches(']').split_once('[').unwrap();
     let address = Address {

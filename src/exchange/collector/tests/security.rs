@@ -1,4 +1,4 @@
-//! Tests `allow` lists, paths that leave their directory, and the policy.
+//! Tests for `allow` lists, for paths that leave their directory, and for the policy.
 
 use super::*;
 use crate::spec::FullRule;

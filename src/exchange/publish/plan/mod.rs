@@ -69,8 +69,8 @@ pub struct StoredExports {
 }
 
 impl StoredExports {
-    /// Marks for rewriting all records that are older than the revision `since`. etcd did not
-    /// authenticate writers before that revision.
+    /// Marks all records older than the revision `since`, so that they are written again. etcd did
+    /// not authenticate writers before that revision.
     pub fn doubt_before(&mut self, since: i64) {
         let old = self.records.values_mut().filter(|record| record.revision < since);
         old.for_each(|record| record.doubted = true);

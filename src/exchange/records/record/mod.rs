@@ -22,8 +22,8 @@ use crate::spec::{Fields, HostSelector, Value};
 
 /// The format version of publisher records, presence records and plain export records. A plain
 /// record has no labels, and every host may collect it. A record has a higher version if only
-/// certain hosts may collect it. Older agents skip such a record, and so never apply it without
-/// checking the restriction.
+/// certain hosts may collect it. Older agents do not check this restriction, so the higher version
+/// makes them skip the record.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;

@@ -298,8 +298,8 @@ fn trees(special: bool) -> impl Strategy<Value = Model> {
 
 proptest! {
     /// With `force`, the plan results in the wanted tree, and a second plan is empty. Nothing
-    /// outside the tree is changed, and no link is followed. Unwanted entries stay if and only if
-    /// there is no purge.
+    /// outside the tree is changed, and no link is followed. Unwanted entries are removed with
+    /// `purge`, and stay without it.
     #[test]
     fn a_plan_carried_out_gives_the_wanted_tree_and_nothing_to_do(
         before in trees(true), source in trees(false), purge: bool,

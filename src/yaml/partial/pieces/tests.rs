@@ -1,4 +1,5 @@
-//! The joined result of the pieces must be equal to the result of reading the whole text.
+//! Reading a text in pieces and joining the results must give the same result as reading the whole
+//! text.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

@@ -1,4 +1,4 @@
-//! Measures how soon all hosts have applied a deploy, and the memory that a voter needs after many
+//! Measures how soon all hosts have applied a deploy, and how much memory a voter needs after many
 //! deploys.
 
 use std::fs;
@@ -129,8 +129,9 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the time to write the files of a deploy. The baseline script omits this step. Uses one
-/// thread per processor to replace the files of all hosts, without agents or etcd.
+/// Measures the time to write the files of a deploy. The baseline script does not write these
+/// files. This function replaces the files of all hosts, with one thread per processor. It uses no
+/// agents and no etcd.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
     let replace = |first: usize| -> std::io::Result<()> {

@@ -20,8 +20,8 @@ const REFUSED: i32 = 3;
 const HANGS: Duration = Duration::from_secs(2);
 
 /// Starts a second agent on a state directory that is in use, and measures how soon it exits.
-/// Meanwhile, a client writes to the first agent's etcd. Also measures the longest gap between two
-/// of these writes.
+/// Meanwhile, a client writes to the first agent's etcd. The benchmark also measures the longest
+/// gap between two of these writes.
 pub(super) fn second_agent(bench: &Bench) -> anyhow::Result<()> {
     let (mut ends, mut gaps) = (Vec::new(), Vec::new());
     for _ in 0..bench.rounds {

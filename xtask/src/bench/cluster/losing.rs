@@ -96,8 +96,8 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
 }
 
 /// Waits until all members have the list of voters on disk. This needs further writes, because etcd
-/// saves its commit index only together with the next log entry. A member that is killed before
-/// that entry restarts with an outdated list of voters.
+/// saves its commit index only together with the next log entry. If a member is killed before it
+/// writes that entry, the member restarts with an outdated list of voters.
 fn settle(members: &[Gateway]) -> anyhow::Result<()> {
     for _ in 0..2 {
         let first = members.first().context("no hosts")?;
@@ -130,8 +130,8 @@ fn back(
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 
-/// Repeats three measurements with a short heartbeat interval and election timeout in etcd: forming
-/// a cluster, growing it, and losing its leader.
+/// Repeats three measurements: forming a cluster, growing it, and losing its leader. This time,
+/// etcd uses a short heartbeat interval and a short election timeout.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
     forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;

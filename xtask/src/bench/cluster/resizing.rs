@@ -60,7 +60,7 @@ pub(super) fn interrupt(host: &mut Host) -> anyhow::Result<Duration> {
 }
 
 /// Interrupts an agent several times while the other hosts are frozen. Returns the time from the
-/// last signal to its exit.
+/// last signal until the agent exits.
 fn hurried(bench: &Bench, signals: usize) -> anyhow::Result<Duration> {
     let mut hosts = bench.formed(3)?;
     let leader = leader(&hosts)?;

@@ -137,7 +137,7 @@ fn host_again(programs: &Programs, hosts: &mut [Host], victim: usize) -> anyhow:
     hosts[victim].agent(programs, 3, &[seed])
 }
 
-/// Memory in KiB and open files of an agent at one moment.
+/// An agent's memory (in KiB) and its number of open files, at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Sample {
     memory: u64,

@@ -1,6 +1,5 @@
 //! Edits an exported file in one container, and measures how soon the change appears in another
-//! container. The baseline is one client that writes to the nodes' etcd and another client that
-//! watches it.
+//! container. The baseline uses two clients of the nodes' etcd: one writes, and the other watches.
 //!
 //! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
 //! command in a node takes longer than the operation being measured. Access through `/proc` needs a

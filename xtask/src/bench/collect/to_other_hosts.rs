@@ -1,5 +1,5 @@
-//! Measures the time from an edit on the exporting host to the files on the collecting hosts. The
-//! baseline has one plain watch per host, which writes each change to a file.
+//! Measures how long an edit on the exporting host takes to reach the files on the collecting
+//! hosts. The baseline has one plain watch per host. Each watch writes every change to a file.
 
 use std::fs;
 use std::path::Path;

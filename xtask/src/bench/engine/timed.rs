@@ -1,5 +1,5 @@
-//! One timed run of a command: its duration, processor time and peak memory, and how busy other
-//! programs kept the machine.
+//! One timed run of a command: its duration, processor time and peak memory, and the load from
+//! other programs.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

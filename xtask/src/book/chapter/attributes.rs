@@ -67,8 +67,8 @@ pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<P
     if problems.is_empty() { Ok(Some(attributes)) } else { Err(problems) }
 }
 
-/// Splits at spaces outside quotes, which may be single or double. Returns `None` if a quote is not
-/// closed.
+/// Splits the text at spaces, except inside single or double quotes. Returns `None` if a quote is
+/// not closed.
 pub(crate) fn split(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -26,8 +26,8 @@ impl Source {
         self.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
     }
 
-    /// The file and line that line `index` (from 0) comes from. Past the end, returns the origin of
-    /// the last line.
+    /// The origin (file and line number) of the line at `index`, counting from 0. Past the end,
+    /// returns the origin of the last line.
     pub(crate) fn at(&self, index: usize) -> At {
         let last = self.origins.last();
         let at = self.origins.get(index).or(last).cloned();

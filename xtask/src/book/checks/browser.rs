@@ -108,7 +108,7 @@ pub(crate) fn check(
     Ok(wrong)
 }
 
-/// Tests the book's search function with a word that occurs only in recorded output. Returns a
+/// Tests the book's search by looking up a word that occurs only in recorded output. Returns a
 /// description of the test for the summary line.
 fn search(
     tab: &mut Tab,

@@ -248,7 +248,7 @@ mod tests {
         ] {
             assert_eq!(seen(text), Vec::<String>::new(), "{text}");
         }
-        // The flag exists, but not in any command on the page. The same happens after a flag is
+        // The flag exists, but not in any command on the page. This case also arises when a flag is
         // renamed in just one command.
         let ends =
             "--no-wait, but no command on this page has this flag; write it with its command";
@@ -274,8 +274,8 @@ mod tests {
         program
     }
 
-    /// Takes the subcommands and flags that the book's text mentions, and renames them one at a
-    /// time. Checks that each rename is reported. Returns the number of renames.
+    /// Renames each subcommand and flag mentioned in the book, one at a time. Checks that each
+    /// rename is reported. Returns the number of renames.
     fn each_renamed(name: &str, program: &Verbs, with: &dyn Fn(Verbs) -> Programs) -> usize {
         let pages = Library::own().pages().expect("the book is read");
         let codes = pages.iter().flat_map(|page| codes(&page.chapter));

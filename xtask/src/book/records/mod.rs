@@ -30,7 +30,8 @@ pub(crate) struct ChapterRecord {
     pub(crate) blocks: Vec<BlockRecord>,
     /// The chapter's name.
     pub(crate) chapter: String,
-    /// Digests of all code blocks in order, including blocks that are hidden or only shown.
+    /// Digests of all code blocks, in order. This includes hidden blocks, and blocks that are shown
+    /// but not run.
     pub(crate) fences: Vec<String>,
     /// Every file that the chapter shows or uploads, by path.
     pub(crate) files: BTreeMap<String, FileRecord>,

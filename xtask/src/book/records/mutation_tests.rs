@@ -284,7 +284,7 @@ mod afterwards {
         found.unwrap_or_else(|| panic!("{}: not reported", spot.block().at))
     }
 
-    /// The position in the chapter of line `at` of a step's expected output.
+    /// Where line `at` of a step's expected output is in the chapter.
     fn line(spot: &Spot<'_>, at: usize) -> String {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }

@@ -20,7 +20,8 @@ struct Kept {
 
 impl Kept {
     /// Changes the chapter's text and returns the differences from its record. Returns `None` if
-    /// the new text is not a valid chapter, because a build rejects such a text too.
+    /// the new text is not a valid chapter. A build rejects invalid chapters, just as it rejects
+    /// outdated records.
     fn drifts_after(&self, change: impl Fn(&mut Source)) -> Option<(Chapter, Vec<Drift>)> {
         let mut source = self.chapter.source.clone();
         change(&mut source);

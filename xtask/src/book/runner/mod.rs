@@ -323,8 +323,8 @@ impl Player<'_> {
         let line = captured_values::line(command, &self.left.captured);
         let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
         self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
-        // Write the exit code to a named pipe. The `stop` block reads that pipe, and so waits until
-        // the command has ended.
+        // Write the exit code to a named pipe. The `stop` block reads from that pipe to wait for
+        // the end of the command.
         let launch = format!(
             "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
              (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \

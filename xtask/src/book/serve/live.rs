@@ -110,8 +110,8 @@ fn follow(
     }
 }
 
-/// Marks a chapter that was edited while it ran, by clearing the stored copy of its text. The empty
-/// copy differs from any later text, so the chapter runs again.
+/// Clears the stored copy of a chapter's text after the chapter was edited during its run. The
+/// empty copy differs from any later text, so the chapter runs again.
 fn unread((mut page, files): Text) -> Text {
     page.chapter.source.lines.clear();
     (page, files)
@@ -225,8 +225,8 @@ impl Author<'_> {
         Ok(ready)
     }
 
-    /// Runs a chapter up to a block and records the output that matches. If a block differs, the
-    /// run stops there and its position is returned.
+    /// Runs a chapter up to a block and records the output that matches. If a block's output
+    /// differs, stops there and returns the position of that block.
     fn play(
         &self,
         text: &Text,
@@ -258,8 +258,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // If a signal has arrived, the nodes are being removed. Stop here, so that their output is
-        // not recorded.
+        // A signal starts the removal of the nodes. In that case, stop here, so that their output
+        // is not recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }

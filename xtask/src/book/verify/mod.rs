@@ -155,7 +155,7 @@ pub(crate) fn verify(
     let started = Instant::now();
     if let Some(file) = &options.junit {
         // Check now that the JUnit file is writable, because running the chapters takes minutes. Do
-        // not truncate it, so that the old results stay until there are new ones.
+        // not truncate the file: the old results should stay until there are new ones.
         let opened = fs::OpenOptions::new().create(true).append(true).open(file);
         opened.with_context(|| format!("cannot write {}", file.display()))?;
     }

@@ -32,7 +32,7 @@ const BYTES_MAX: u64 = 64 << 20;
 /// A directory that has been read into memory, to be copied to a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Sent {
-    /// The last part of the directory's path, which `quorate deploy` shows.
+    /// The last part of the directory's path. `quorate deploy` shows this name.
     name: String,
     /// The files in the directory. Each path starts with `name`.
     files: Vec<FileEntry>,

@@ -15,7 +15,7 @@ use crate::cluster::plan::names;
 use crate::engine::{Answer, Engine, LogLine, Trouble};
 use crate::paths::Exit;
 
-/// With `--follow`, how long a line is buffered in case older lines arrive from other nodes.
+/// How long `--follow` buffers a line, in case older lines arrive from other nodes.
 const WINDOW: Duration = Duration::from_millis(250);
 /// How often to check whether a stopped node has been started again.
 const LOOK: Duration = Duration::from_millis(500);
@@ -182,15 +182,15 @@ async fn merge(
     Ok(())
 }
 
-/// Formats a time stamp with exactly three decimals. This keeps columns aligned, because the
-/// engine's time stamps vary in length.
+/// Formats a time stamp with exactly three decimals. The engine's time stamps vary in length, and
+/// would otherwise misalign the columns.
 fn whole(stamp: &str) -> String {
     let (seconds, fraction) = stamp.trim_end_matches('Z').split_once('.').unwrap_or((stamp, ""));
     let fraction: String = fraction.chars().take(3).collect();
     format!("{}.{fraction:0<3}Z", seconds.trim_end_matches('Z'))
 }
 
-/// The Unix time of a time stamp in whole seconds.
+/// Converts a time stamp to Unix time, in whole seconds.
 fn seconds(stamp: &str) -> Option<i32> {
     let time = humantime::parse_rfc3339(stamp).ok()?;
     i32::try_from(time.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs()).ok()

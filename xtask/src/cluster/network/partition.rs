@@ -170,8 +170,8 @@ impl<'a> Scene<'a> {
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
-        // On a busy machine, the timer may have fired before the script added the route. Start
-        // another timer in that case, or the route would stay.
+        // On a busy machine, the timer may have fired before the script added the route. In that
+        // case, nothing would remove the route, so start another timer.
         let now = self.now + start.elapsed().as_secs();
         if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
             start_timer(now).await?;

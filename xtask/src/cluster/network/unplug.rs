@@ -50,8 +50,8 @@ pub(crate) async fn startable(
 }
 
 impl Scene<'_> {
-    /// `sides` holds pairs of node groups. Disconnects the first group of each pair, and checks
-    /// that its nodes cannot reach any other node.
+    /// Disconnects the first group of nodes in each pair of `sides`. Then checks that these nodes
+    /// cannot reach any other node.
     pub(crate) async fn unplug(
         &self,
         pairs: &[(u8, u8)],

@@ -1,5 +1,5 @@
-//! `cluster down` and `gc`: removes clusters. It kills the nodes, because a clean stop takes longer
-//! and has no benefit here.
+//! `cluster down` and `gc` remove clusters. Both commands kill the nodes, because a clean stop
+//! takes longer and has no benefit here.
 
 use std::process::ExitCode;
 use std::time::Instant;

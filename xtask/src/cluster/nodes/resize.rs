@@ -151,8 +151,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes how high the desired number of voters must be for the new nodes to vote too. `added` is
-/// the number of new nodes. `None` if the current setting is already large enough.
+/// Computes the desired number of voters that lets the new nodes vote too. `added` is the number of
+/// new nodes. `None` if the current setting is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster

@@ -340,7 +340,7 @@ impl<'a> Run<'a> {
         }
         let id = match self.engine.create_container(&spec).await {
             Ok(id) => id,
-            // The lock excludes only this user's own processes, so another user may be running `up`
+            // The lock applies only to this user's processes, so another user may be running `up`
             // with the same cluster name.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 let text = format!(

@@ -29,8 +29,8 @@ struct Preset {
     /// Whether nodes may change their own network settings. The toolkit does not manage Compose
     /// clusters, so users need this permission to inject network faults from inside a node.
     faults: bool,
-    /// The subnet and ports of the cluster. `up` starts its search at a different subnet and
-    /// different ports.
+    /// The subnet and ports of the cluster. `cluster up` starts elsewhere when it searches for a
+    /// free subnet and free ports.
     place: Place,
 }
 

@@ -14,7 +14,8 @@ pub(crate) const NODE: &str = "dev.quorate.node";
 pub(crate) const ROLE: &str = "dev.quorate.role";
 /// Digest of the object's settings.
 pub(crate) const SPEC: &str = "dev.quorate.spec";
-/// The digest of an image's inputs. The image and the nodes that run it have this label.
+/// The digest of an image's inputs. This label is on the image, and on each node that runs the
+/// image.
 pub(crate) use crate::image::IMAGE_KEY;
 /// The process that created the object, in the format of [`Owner::to_label`].
 pub(crate) const OWNER: &str = "dev.quorate.owner";
@@ -38,8 +39,8 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// Network label: the processor time of each node, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// Label of a volume that records a cut: the peer that is unreachable from the node named in
-/// [`NODE`].
+/// Label of a volume that records a cut. The value names the peer that the node in [`NODE`] cannot
+/// reach.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// Label of a volume that records a cut: `drop`, `reject` or `unplug`.
 pub(crate) const MODE: &str = "dev.quorate.mode";
@@ -49,7 +50,7 @@ pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// Label of a helper container that removes a node's cuts when they expire. The value is that
-/// node's name. It is empty on other helper containers.
+/// node's name. Other helper containers have an empty value.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
 /// `running`, `insecure`, `empty` or `manual`: whether the node's container runs an agent, and
@@ -65,8 +66,8 @@ pub(crate) const SCHEMA_NOW: &str = "1";
 pub(crate) enum Lease {
     /// A user's cluster. Only `cluster down` removes it.
     Keep,
-    /// The cluster of a chapter, an example or a test. `gc` removes it when the process that
-    /// created it has ended.
+    /// The cluster of a chapter, an example or a test. `gc` removes the cluster after the process
+    /// that created it has ended.
     Book,
 }
 

@@ -1,5 +1,5 @@
-//! Finds leftovers: containers, networks and volumes that remain after the command that created
-//! them was killed. They can be removed without asking the user.
+//! Finds leftovers: containers, networks and volumes that a killed command has left behind. They
+//! can be removed without asking the user.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Reads how much memory and processor time a node may use.
 
-/// Default memory limit of a node. The write-ahead log that etcd preallocates counts towards the
-/// limit.
+/// Default memory limit of a node. etcd preallocates its write-ahead log, and that space counts
+/// towards the limit.
 pub(crate) const MEMORY: i64 = 256 << 20;
 /// Default processor time of a node, in billionths of a processor.
 pub(crate) const NANO_CPUS: i64 = 1_000_000_000;

@@ -39,8 +39,8 @@ impl Listed {
         }
     }
 
-    /// The objects that are removed with the cluster: all except the volumes with the state of
-    /// nodes.
+    /// The objects that are removed together with the cluster. Only the nodes' state volumes are
+    /// left out.
     pub(crate) fn without_state(&self) -> Listed {
         let mut listed = self.clone();
         listed.volumes.retain(|v| labels::get(&v.labels, labels::ROLE) != "state");

@@ -31,7 +31,8 @@ impl Local {
         Ok((code(status), out))
     }
 
-    /// Runs a command in a running node on this process's own terminal. Returns its exit code.
+    /// Runs a command in a running node, and returns its exit code. The command uses this process's
+    /// own terminal.
     pub(crate) async fn interact(&self, id: &str, request: &ExecRequest) -> Answer<i64> {
         Ok(code(self.node(id).command(request)?.status().await?))
     }

@@ -38,7 +38,7 @@ const ROOT: &str = "QUORATE_LOCAL";
 const ETCD_PORT: u16 = 2379;
 /// Maximum length of a socket's path, without the final zero byte. The kernel sets this limit.
 const LONGEST_SOCKET: usize = 107;
-/// Paths in commands that are redirected into the node's folder.
+/// If a command contains one of these paths, the path is redirected into the node's folder.
 const MAPPED: [&str; 2] = [project::STATE, project::CONFIGURATION];
 
 /// The local engine, which keeps all its objects in one folder.

@@ -119,7 +119,7 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 }
 
 /// Rule 6: in a cluster of two hosts, the second host becomes a learner. If the cluster already has
-/// its desired size, the rule removes a learner. A learner that is about to replace a voter stays.
+/// its desired size, the rule removes a learner, unless that learner is about to replace a voter.
 /// The host of a removed learner becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();

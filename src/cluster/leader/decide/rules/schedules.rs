@@ -57,7 +57,7 @@ fn begin(dice: &mut Dice) -> Model {
     begun
 }
 
-/// Applies a random outside event to a host, such as a failure.
+/// Applies a random outside event, such as a failure, to a host.
 fn misfortune(model: &mut Model, dice: &mut Dice) {
     if dice.below(12) == 0 {
         model.policy.desired = 1 + dice.below(7) as u16;
@@ -95,7 +95,8 @@ fn elect(model: &mut Model, dice: &mut Dice) {
     }
 }
 
-/// Simulates one round of the controller, which opens a change, or continues the open one.
+/// Simulates one round of the controller. In a round, the controller opens a change or continues
+/// the change that is already open.
 fn turn(model: &mut Model, dice: &mut Dice) {
     let before = model.observe();
     let Some(action) = model.ticket.clone() else {
