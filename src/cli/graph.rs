@@ -30,7 +30,8 @@ JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
   resource  id (KIND[NAME]), kind, name, standing, exported, from (the exporting
             hosts), state (as in `quorate status`; null if FILE is given)
   standing  local, collected, hidden (exported, but not applied on this host) or
-            awaited (in an edge, but meant for other hosts or not collected yet)
+            awaited (an edge names the resource, but the resource is for other
+            hosts or has not been collected yet)
   edge      from (the id that runs first), to (the id that runs afterwards),
             automatic, notify, name (or null)
 Later versions can add keys, but do not remove any.

@@ -65,7 +65,7 @@ enum Verb {
     Examples(examples::Args),
     /// Build the book, and check or record the output of its commands
     Book(book::Args),
-    /// Check code style, links in documents, module dependencies and licences
+    /// Check code style, module dependencies, licences, and links in documents
     Tidy(tidy::Args),
     /// Run the tests
     Test(test::Args),

@@ -34,7 +34,8 @@ use crate::ui::Ui;
                                         one chapter of the book
   cargo xtask test                      all tests
 
-A full run tests the optimised agent that users install. With --filter, the tests use the debug
+Without --filter, the tests use the optimised agent that users install. With --filter, the tests \
+use the debug
 build of the agent, which compiles much faster.")]
 pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes

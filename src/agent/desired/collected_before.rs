@@ -76,7 +76,7 @@ pub(in crate::agent) async fn note(
     if let Err(error) =
         write_from_task(&state_dir.join(FILE), now.render().into(), Survives::Restart).await
     {
-        tracing::warn!(%error, "cannot save the collection history of this host");
+        tracing::warn!(%error, "cannot save the note that this host collects exports");
     }
 }
 

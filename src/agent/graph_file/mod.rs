@@ -250,7 +250,7 @@ impl GraphFile {
     /// Logs that the file was changed.
     pub(super) fn log_change(&self) {
         if let Input::Yaml(path) = &self.input {
-            tracing::info!("{} changed: graph `{}`", path.display(), self.program().name);
+            tracing::info!("{} changed, loading graph `{}`", path.display(), self.program().name);
         }
     }
 }

@@ -18,8 +18,9 @@ If the cluster has no quorum, the command shows the last state that the agent kn
 JSON output:
   {\"v\": 1, \"at\": SECONDS, \"host\", \"role\", \"reason\", \"cluster\": {...}}
   cluster  uuid, desired, voters, up, quorum, tolerance (null without a quorum),
-           leader, decides (the host of the controller), pending (the change in
-           progress), hosts, note, readable (whether the store answers)
+           leader, decides (the host that decides membership changes),
+           pending (the change in progress), hosts, note, readable (whether the
+           store answers)
   host     host, role, agent (version, started, pid, etcd), member (id, up,
            leader, since, health, client, peer), why (reasons for its role)
   health   version, term, index, applied, lag, db_bytes, db_used_bytes

@@ -51,8 +51,8 @@ Examples:
   quorate deploy ./status                 deploy a directory named `status`
 
 A host follows deploys if its agent was started with `quorate run empty`. Each such host applies \
-the file HOST.yaml from the deployed directory, where HOST is its name. If that file is missing, \
-it applies site.yaml. Relative paths in `source`, \
+the file HOST.yaml (named after the host) from the deployed directory. If that file is missing, \
+the host applies site.yaml. Relative paths in `source`, \
 `template`, \
 `fragments`, `input` and `inputs` refer to files in the directory. Permission to deploy is \
 equivalent to root access on every host that follows deploys.";

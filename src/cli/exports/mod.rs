@@ -56,7 +56,7 @@ enum Verb {
         #[command(flatten)]
         which: Which,
     },
-    /// Show all exports with this name
+    /// Show all exports with the given kind and name
     #[command(after_help = format!(
         "Examples:\n  quorate exports get 'file[vhost]' --from web1\n\n{EXIT_CODES}"
     ))]

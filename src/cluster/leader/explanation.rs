@@ -11,7 +11,8 @@ use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
 /// The record at [`crate::cluster::records::keys::decision`]. The controller writes this record
-/// only if the content differs from the stored record and no membership change is due.
+/// only while no membership change is due. It skips the write if the content is the same as in its
+/// own last write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The format version ([`crate::cluster::records::keys::VERSION`]).

@@ -89,14 +89,14 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "this host stays a member, because it is the only voter or the cluster has no \
-                 quorum"
+                "this host stays a member: either the cluster has no quorum, or this host is the \
+                 only voter"
             );
         }
         LeaveReport::HandsOn => {
             tracing::info!(
-                "waiting for another host to replace this host, because it is the only voter; to \
-                 stop waiting, press Ctrl-C again or send SIGTERM"
+                "this host is the only voter, so it waits for another host to take over; to stop \
+                 waiting, press Ctrl-C again or send SIGTERM"
             );
         }
         LeaveReport::Unfinished => {
@@ -292,8 +292,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "the cluster will have no leader until this host is back, because no other voter can \
-             take over; for a long absence, run `quorate cluster leave` first"
+            "no other voter can take over, so the cluster will have no leader until this host is \
+             back; before you stop this host for a long time, run `quorate cluster leave`"
         );
     }
     false

@@ -1,6 +1,6 @@
-//! A simple second scheduler that checks the engine. It keeps no counters or queues. After each
-//! step, it computes from scratch which commands were due, and reports any difference from the
-//! engine's commands.
+//! A simple second scheduler that checks the engine. It does not use counters or queues to decide
+//! which vertices may run. After each step, it computes from scratch which commands were due, and
+//! reports any difference from the engine's commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -158,7 +158,8 @@ fn make(
 }
 
 /// Finds the first export that makes a template fail with `error`. `render` is called with the
-/// first few items of `exports`. It renders the template and returns the error, if any.
+/// first n items of `exports`, where n can range from none to all of them. It renders the template
+/// and returns the error, if any.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,

@@ -268,8 +268,8 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Update the list only after every second change. One update then covers several
-            // changes.
+            // Update the list only if the changed key has an even index. One update then covers
+            // several changes.
             if at % 2 == 0 {
                 roster.catch_up(&mut list);
                 prop_assert_eq!(&list, &roster.exports());

@@ -362,7 +362,8 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
 }
 
 /// The steps that correct the owner and then the mode. A value that is already correct gets no
-/// step.
+/// step. The exception is a mode with set-id bits: it is set again after a change of owner, because
+/// that change clears these bits.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

@@ -46,8 +46,8 @@ impl Spared {
             write_state(&self.note, &render(&found)).map_err(failed)?;
             if !found.is_empty() {
                 tracing::warn!(
-                    "file[{}/]: `purge` keeps {} for now, because they may come from other hosts; \
-                     if you do not need them, delete them yourself",
+                    "file[{}/]: `purge` keeps {} for now, because other hosts may have exported \
+                     these files; if you do not need the files, delete them yourself",
                     self.directory.display(),
                     shown(&found)
                 );

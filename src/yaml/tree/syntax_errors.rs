@@ -93,7 +93,7 @@ impl Line<'_> {
         Span { start: self.start + from, end: self.start + to, line: self.number, column }
     }
 
-    /// Returns the key's byte position, the key, and the text after the colon.
+    /// Returns the key's byte position, the key, and the rest of the line, including any colon.
     fn entry(&self) -> Option<(usize, &str, &str)> {
         let indent = self.text.len() - self.text.trim_start_matches([' ', '-']).len();
         let rest = &self.text[indent..];

@@ -370,8 +370,8 @@ async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Res
     Ok(wrong)
 }
 
-/// Runs each event at its scheduled time. Returns two lists: the attempted deploys, and the network
-/// faults that this machine does not support.
+/// Runs each event at its scheduled time. Returns two lists: the network faults that this machine
+/// does not support, and the attempted deploys.
 ///
 /// Deploys and rollbacks run as background tasks in `requests`. Without a quorum they wait for the
 /// store, and this wait must not delay the next event.

@@ -10,8 +10,8 @@ use crate::engine::Engine;
 /// The values of `--engine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Choice {
-    /// Keep using the engine of an existing cluster; for a new one, use containers if possible,
-    /// otherwise plain processes
+    /// An existing cluster keeps its engine; a new cluster uses containers if possible, otherwise
+    /// plain processes
     Auto,
     /// Containers in Docker, or in Podman (through Podman's socket)
     Docker,

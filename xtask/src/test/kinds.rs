@@ -136,8 +136,8 @@ impl Runner {
         match self {
             // The slowest test takes about two minutes on a busy machine.
             Runner::Programs { .. } => Duration::from_mins(8),
-            // The toolkit prints its progress on standard error, so its standard output stays
-            // silent. This limit therefore applies to the whole run.
+            // The toolkit prints its progress on standard error, so its standard output may stay
+            // silent until the end. This limit must therefore cover the whole run.
             Runner::Xtask(_) => Duration::from_mins(45),
         }
     }

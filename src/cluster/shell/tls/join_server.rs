@@ -129,8 +129,8 @@ impl Refusals {
             ..REFUSALS => tracing::warn!(%from, "join request rejected: {refusal}"),
             REFUSALS => {
                 tracing::warn!(
-                    "too many rejected join requests; logging of rejections pauses for up to a \
-                     minute"
+                    "too many join requests were rejected; the agent stops logging rejections for \
+                     up to a minute"
                 )
             }
             _ => {}

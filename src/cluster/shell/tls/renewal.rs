@@ -167,7 +167,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot close the peer port to non-members: cannot save the setting: {why}"
+                    "cannot save the setting that restricts the peer port to cluster members: {why}"
                 );
             }
         }

@@ -17,10 +17,10 @@ const RUNNER: &str = "1";
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 
-/// `cargo xtask test` sets this environment variable for the commands that it starts. The value
-/// identifies the test run. The examples are also chapters of the book, so they would run twice
-/// without the variable. `book verify` uses the variable to skip examples that already passed in
-/// the same test run.
+/// `cargo xtask test` sets this environment variable for the `xtask` commands that it starts. The
+/// value identifies the test run. The examples are also chapters of the book, so they would run
+/// twice without the variable. `book verify` uses the variable to skip examples that already passed
+/// in the same test run.
 pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
 
 /// The results of chapters, by name.

@@ -1,8 +1,8 @@
 //! Chooses the subnet and the published ports of a cluster.
 //!
 //! By default, the search for a free subnet and free ports starts at a point that depends on the
-//! cluster's name. A cluster therefore gets the same addresses each time it is created, and two
-//! clusters rarely collide. Addresses are fixed because etcd members store each other's addresses.
+//! cluster's name. A recreated cluster therefore usually gets the same addresses, and two clusters
+//! rarely collide. Addresses are fixed because etcd members store each other's addresses.
 
 use super::names;
 

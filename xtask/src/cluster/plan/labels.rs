@@ -50,7 +50,8 @@ pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// Label of a helper container that removes a node's cuts when they expire. The value is that
-/// node's name. Other helper containers have an empty value.
+/// node's name. Helpers that keep up or end a loss, delay or rate limit have the node's name
+/// followed by `/wear`. Other helper containers have an empty value.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
 /// `running`, `insecure`, `empty` or `manual`: whether the node's container runs an agent, and
