@@ -1,4 +1,5 @@
-//! The `quorate` program: hands its arguments to the library and returns its exit code.
+//! The `quorate` program. It passes its arguments to the library, and exits with the code that the
+//! library returns.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -7,8 +8,8 @@ use quorate::cluster::shell::etcd::process;
 
 fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
-    // Handle the hidden `etcd-child` command before anything else, since it replaces this process
-    // with etcd.
+    // The hidden `etcd-child` command replaces this process with etcd, so handle that command
+    // first.
     if args.get(1).is_some_and(|arg| arg == process::SUBCOMMAND) {
         let rest = args.into_iter().skip(2).skip_while(|arg| arg == "--").collect();
         let error = process::exec_child(rest);

@@ -84,8 +84,8 @@ fn edit_replaces_graph_unless_file_is_invalid() {
     agent.status_where(5, "the mistake is gone", |one| one["graph"]["error"].is_null());
 }
 
-/// A fake etcd that reports its version only once `DIR/go` exists. Until then, the agent has read
-/// its graph but runs nothing.
+/// A fake etcd that waits until `DIR/go` exists, and then reports its version. During this wait,
+/// the agent has already read its graph but runs nothing.
 const SLOW_ETCD: &str = "#!/bin/sh
 touch DIR/asked
 while [ -d DIR ] && [ ! -e DIR/go ]; do sleep 0.02; done

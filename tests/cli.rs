@@ -41,7 +41,7 @@ resources:
     cmd: rm -rf DIR/precious
 ";
 
-/// Creates a file that shows whether the graph ran.
+/// A resource that creates a marker file. The marker shows whether the graph ran.
 const WITNESS: &str = "  file:
   - name: witness
     path: DIR/witness
@@ -64,8 +64,8 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Runs a graph until it has converged or `--max-runtime` ends it. `DIR` in the graph is the
-/// folder.
+/// Runs a graph until it has converged or `--max-runtime` ends it. `DIR` in the graph stands for
+/// `folder`.
 fn run_until_converged(folder: &Path, graph: &str) -> Output {
     let site = folder.join("site.yaml");
     std::fs::write(&site, graph.replace("DIR", &folder.display().to_string())).expect("a graph");

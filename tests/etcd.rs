@@ -151,8 +151,8 @@ async fn spare_replaces_dead_voter() {
         .await;
     }
     assert_eq!(get(&spare.store, "/quorate/1/kv/a").await.as_deref(), Some("1"));
-    // The third host's old member was removed. The host returns as a spare and has archived its
-    // data.
+    // The third host's old etcd member was removed. The host archives its data and returns as a
+    // spare.
     let third = begin(&sites[2], &[&sites[0]]).await;
     until(&third, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     stop_all([first, second, third, spare]).await;

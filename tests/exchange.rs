@@ -1,5 +1,5 @@
-//! Tests exports between hosts over a real etcd. The tests cover the events and reads of a
-//! collecting host, the loss of the store, and real agents that exchange files.
+//! Tests exports between hosts over a real etcd. The tests cover what a collecting host receives
+//! and reads, the loss of the store, and real agents that exchange files.
 //!
 //! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
 //! directory, and fail if it is missing.
@@ -78,7 +78,7 @@ impl Etcd {
         self.child.wait().expect("etcd is ours to wait for");
     }
 
-    /// Restarts etcd. With `emptied`, it loses its data.
+    /// Restarts etcd. If `emptied` is true, etcd loses its data.
     fn again(&mut self, emptied: bool) {
         if emptied {
             std::fs::remove_dir_all(self.folder.path().join("data")).expect("its data");

@@ -15,11 +15,11 @@ use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
 /// The most memory that a process may have used, in KiB. An agent that manages one file needs a
-/// tenth of this limit. The rest leaves room for the few copies that are made when the largest
-/// graph file is read.
+/// tenth of this limit. The rest is for the largest graph file, which is copied a few times while
+/// it is read.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
-/// The longest time for an answer on a busy machine, in seconds.
+/// Time limit for the program's response on a busy machine, in seconds.
 const ANSWER_MAX: u64 = 30;
 
 /// A malicious input that replaces the graph file.
@@ -233,8 +233,8 @@ fn running_agent_keeps_its_graph_after_hostile_edits() {
     wait_for(10, "the file is made", right);
     for hostile in &ALL {
         let name = hostile.name;
-        // Remove the file first, because one input is a directory, which cannot be renamed over a
-        // file.
+        // Remove the graph file first. One of the inputs is a directory, and a directory cannot be
+        // renamed over a file.
         std::fs::remove_file(site.path("site.yaml")).expect("the file goes");
         put(&site, hostile);
         let error = |status: &serde_json::Value| {

@@ -110,7 +110,7 @@ fn validate(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut V
     for (word, wanted) in schema.as_object().expect("a schema is an object") {
         match word.as_str() {
             "$schema" | "$defs" | "title" | "description" | "deprecated" => {}
-            // The `properties` arm also checks this keyword.
+            // The `properties` arm below checks `additionalProperties`.
             "additionalProperties" => {}
             "$ref" => {
                 let name = wanted.as_str().and_then(|text| text.strip_prefix("#/$defs/"));

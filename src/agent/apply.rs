@@ -179,15 +179,16 @@ impl Agent {
         let was_planned = self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         let before = self.graph_file.apply(change);
         let remembered = self.desired.planner.clone();
-        // A retry is logged only if it succeeds.
+        // If this read of the graph file is a retry, log the change only if the file compiles.
         let retry = self.graph_file.take_retry();
         let taken = self.desired.completeness.taken.replace(Instant::now());
         if !retry {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // If the collect rules have changed, do a trial compilation first. `compile` would make the
-        // agent follow the exports that the new rules select, even if the file is then rejected.
+        // If the collect rules have changed, do a trial compilation first. Without the trial,
+        // `compile` would subscribe to the exports that the new rules select, even if the file is
+        // then rejected.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {

@@ -21,7 +21,8 @@ pub(super) struct Convergence {
     failed: Mutex<FailedResources>,
 }
 
-/// The cached names of failed resources. The list is rebuilt only after another run.
+/// The cached names of failed resources. The list is rebuilt only after a resource has run or the
+/// graph has changed.
 #[derive(Default)]
 struct FailedResources {
     /// The cache key: the graph generation and the number of finished runs.
@@ -64,8 +65,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Tells the task that follows deploys whether all resources have run. Once they have run, that
-    /// task checks one last time that the new deploy has not cut this host off from the store.
+    /// Reports to the deploy-following task whether all resources have run. Once they have run, the
+    /// task makes a final check: the new deploy must not have cut this host off from the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();

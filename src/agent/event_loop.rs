@@ -192,8 +192,8 @@ impl Agent {
         if *is_graph_file_touched {
             self.graph_file.read_again();
         }
-        // After a failed disk sync, the agent never converges. If it is set to exit on convergence,
-        // it must therefore exit here.
+        // After a failed disk sync, the agent never converges. So an agent that is set to exit on
+        // convergence must exit here instead.
         let exits = self.settings.converged.is_some_and(|one| one.exit);
         if news.has_watcher_ended || (news.has_sync_failed && exits) {
             let event = self.shutdown.end(EXIT_FAILED);

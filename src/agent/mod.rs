@@ -28,7 +28,8 @@ pub use settings::{
 
 pub use self::log_buffer::LogBuffer;
 
-/// The target of the span around each run, for log filters.
+/// The `tracing` target of the span around each run of a resource. Log filters can name this
+/// target.
 pub const RUN_TARGET: &str = "quorate::run";
 
 /// Everything succeeded.
@@ -46,7 +47,7 @@ pub const EXIT_PARTIAL: u8 = 5;
 /// How long an idle thread of Tokio's blocking pool lives. The process wakes up when such a thread
 /// exits. The lifetime is short, so that these wake-ups end soon after the agent has converged.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
-/// How long a restart waits for blocked tasks.
+/// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Writes a text to standard error. Errors are ignored, since standard error may be closed.

@@ -153,9 +153,9 @@ impl Membership {
         }
     }
 
-    /// Returns the name claim with which this agent may replace an earlier agent's exports. A
-    /// temporary agent (`--tmp-prefix`) gets no claim, because the host's real agent might just be
-    /// restarting.
+    /// Returns this agent's claim to its host name. The claim allows the agent to replace an
+    /// earlier agent's exports. A temporary agent (`--tmp-prefix`) gets no claim, because the
+    /// host's real agent might just be restarting.
     fn name_claim(&self, settings: &Settings) -> watch::Receiver<Option<NameClaim>> {
         match self {
             Membership::Cluster(handle) if !settings.tmp_prefix => handle.name_claim.clone(),
@@ -271,8 +271,8 @@ impl RunningAgent {
     /// Runs the agent's loop, and then stops the exchange and the membership.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // Wrap the agent's loop in a relay. With the relay, a thread can poll the loop directly
-        // after finishing a run. The shutdown after the loop runs on this task only.
+        // Wrap the agent's loop in a `Relay`, so that a thread that has just finished a run can
+        // poll the loop itself. The shutdown after the loop runs on this task only.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
@@ -357,7 +357,8 @@ fn stop_mode(stage: ShutdownStage) -> StopMode {
     }
 }
 
-/// The state directory. A temporary directory also comes with its guard.
+/// Returns the state directory. If the directory is temporary, also returns a guard that removes
+/// the directory when dropped.
 fn state_dir(settings: &Settings) -> Result<(PathBuf, Option<TemporaryState>), Refusal> {
     if settings.tmp_prefix {
         let made = TemporaryState::of(&settings.host).map_err(|why| {
@@ -522,7 +523,7 @@ fn log_start(settings: &Settings, state_dir: &Path) {
     }
 }
 
-/// Follows all keys that resources manage.
+/// Watches all store keys below `kv/`. Resources manage these keys.
 fn follow_keys(store: Arc<dyn Store>) -> mpsc::Receiver<FollowEvent> {
     follow::follow(store, &format!("{}kv/", store::PREFIX))
 }

@@ -208,7 +208,7 @@ fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
     )))
 }
 
-/// Applies the rules of a file to the current exports.
+/// Applies the collect rules of a graph file to the current exports.
 fn explain_current_exports(
     which: &Which,
     graph: &Path,
@@ -252,9 +252,9 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
-/// Applies the rules of a file to these exports. `proved` is the store revision at which etcd
-/// authentication was enabled. For each export written after that revision, etcd has verified the
-/// writer.
+/// Applies the collect rules of a graph file to these exports. `proved` is the store revision at
+/// which etcd authentication was enabled. For each export written after that revision, etcd has
+/// verified the writer.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

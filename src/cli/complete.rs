@@ -17,7 +17,7 @@ use super::deploy;
 use super::site::ask;
 use crate::exchange::requests::{Answer, Request};
 
-/// How long a shell may wait for names.
+/// How long shell completion waits for host names, export names or deploy numbers.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Arguments of `complete`, which the completion scripts call.

@@ -1,4 +1,5 @@
-//! `quorate graph [FILE]` shows the graph of a file, or the one that the agent of this host runs.
+//! `quorate graph [FILE]` shows the graph in a file. Without a file, it shows the graph that this
+//! host's agent runs.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -20,7 +20,7 @@ impl Filter {
         self.failed || self.pattern.is_some()
     }
 
-    /// Removes the hidden resources from a status.
+    /// Removes from `status` the resources that do not match the filter.
     pub(super) fn apply(&self, status: &mut Value) {
         if let Some(all) = status["resources"].as_array_mut() {
             all.retain(|one| self.shows(one));

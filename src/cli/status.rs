@@ -219,7 +219,7 @@ fn deploys(status: &Value) -> String {
         0 => format!("none: {}", hosts.join(" ")),
         id => format!("{id}: {}", hosts.join(" ")),
     };
-    // Omit the line if no host runs a deploy.
+    // Omit this line of the status if no host runs a deploy.
     let some = hosts.keys().any(|id| *id > 0);
     if some { hosts.iter().rev().map(one).collect::<Vec<_>>().join(", ") } else { String::new() }
 }

@@ -87,8 +87,8 @@ fn ask(folder: &Path) -> std::io::Result<UnixStream> {
     Ok(stream)
 }
 
-/// The received documents, one per line. If reading is cancelled in the middle of a line, the next
-/// call continues there.
+/// Reads the agent's status documents, one per line. If reading is cancelled in the middle of a
+/// line, the next call continues there.
 struct Lines {
     reader: BufReader<tokio::net::UnixStream>,
     line: Vec<u8>,

@@ -68,8 +68,8 @@ pub enum Command {
     RemoveSelf,
     /// Archive the data and forget the membership.
     Archive,
-    /// Stop the controller task. Also stop the task that maintains this host's name claim, or it
-    /// would claim the name again after the agent has released it.
+    /// Stop the controller task. Also stop the task that maintains this host's name claim.
+    /// Otherwise that task would claim the name again after the agent has released the claim.
     Cease,
     /// Release the name claim.
     Revoke,
@@ -103,12 +103,13 @@ pub enum LeaveReport {
 pub enum Event {
     /// The result of [`Command::Look`].
     Seen {
-        /// This is the only voter, and no host can replace it.
+        /// This host is the only voter, and no other host can replace it.
         alone: bool,
         /// More than half of the voters answer.
         quorum: bool,
     },
-    /// The result of [`Command::Look`]: this is the only voter, and another host can replace it.
+    /// The result of [`Command::Look`]: this host is the only voter, and another host can replace
+    /// it.
     Heir,
     /// The last command was carried out.
     Done,
@@ -153,9 +154,9 @@ pub struct Leave {
     until: Duration,
     child: bool,
     member: bool,
-    /// Our member was removed, so its data have to be archived.
+    /// This host's etcd member was removed, so its data have to be archived.
     left: bool,
-    /// This is the only voter, so another host must be promoted before it can leave.
+    /// This host is the only voter, so it can leave only after another host has been promoted.
     hands_on: bool,
 }
 
@@ -359,7 +360,7 @@ mod tests {
         let (said, seconds) = way(Mode::Stay, VOTER, &[Time, Time, Time, Time, Time, ENDED]);
         assert_eq!(said, [Cease, Note, HandOver, Revoke, Term, Kill, Exit]);
         assert_eq!(seconds, 10);
-        // Without a member, only the name claim has to be released.
+        // A host that is not an etcd member only has to release its name claim.
         assert_eq!(way(Mode::Stay, RoleAtLeave::default(), &[Done, Done]).0, [Cease, Revoke, Exit]);
     }
 

@@ -137,7 +137,7 @@ fn place(one: &Survivor) -> String {
     format!("at term {} and index {}", one.term, one.index)
 }
 
-/// Describes a successful recovery for people.
+/// Describes a successful recovery in a message for the user.
 pub fn sentence(found: &Survey, copy: &str) -> String {
     let own = &found.own;
     let was = match found.votes {

@@ -6,7 +6,7 @@ use super::state_folder::Phase;
 /// The facts that determine the agent's first step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartFacts {
-    /// The phase in the state directory.
+    /// The stage of this host's membership, as recorded in the state directory.
     pub phase: Phase,
     /// The owner of the etcd data in the state directory.
     pub data: DataOwner,
@@ -92,7 +92,7 @@ pub enum Start {
     DiskLost,
     /// Finish leaving, then offer to join.
     FinishLeaving,
-    /// Reject the start: there are etcd data without an identity.
+    /// Reject the start: the state directory has etcd data, but records no membership.
     RefuseData,
     /// Reject the start: the data are missing and no host answers.
     RefuseLost,

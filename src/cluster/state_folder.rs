@@ -1,6 +1,6 @@
-//! Format of `identity.json`: the host that a state directory belongs to, and the phase of its
-//! membership. The agent saves each phase before it begins that phase. So after a crash, the next
-//! start knows which step was interrupted.
+//! Format of `identity.json`. The file names the host that a state directory belongs to, and the
+//! phase of that host's etcd membership. The agent saves each phase before it begins that phase. So
+//! after a crash, the next start knows which step was interrupted.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::records::timers::Timers;
 /// The format version of the file.
 pub const VERSION: u32 = 1;
 
-/// The stage of the membership in this state directory.
+/// The phase of this host's etcd membership, as saved in the state directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
@@ -46,7 +46,7 @@ pub struct StateIdentity {
     pub cluster_id: Option<u64>,
     /// etcd's `--initial-cluster-token`, generated when the cluster was created.
     pub token: Option<String>,
-    /// etcd's id of our member.
+    /// etcd's member id of this host.
     #[serde(default, with = "member_id::optional_hex")]
     pub member: Option<u64>,
     /// The stage of the membership.
@@ -60,7 +60,7 @@ pub struct StateIdentity {
     /// The last advertised client URLs.
     #[serde(default)]
     pub client: Vec<String>,
-    /// The heartbeat interval and election timeout of the cluster, as in its record.
+    /// The cluster's heartbeat interval and election timeout, as stored in the cluster record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers: Option<Timers>,
     /// Whether the host name was set explicitly, instead of taken from the machine. Earlier
@@ -156,8 +156,8 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether etcd data with these member and cluster IDs belong to another state directory. An ID
-    /// is compared only if this identity already stores one.
+    /// Whether these member and cluster IDs show that the etcd data belongs to another state
+    /// directory. Each ID is compared only if this identity already has a value for it.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

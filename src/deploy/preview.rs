@@ -37,7 +37,7 @@ pub struct Scene {
     pub hosts: BTreeMap<HostName, Programs>,
 }
 
-/// The programs of one host.
+/// The parsed graph files of one host, before and after the change.
 #[derive(Clone, Debug, Default)]
 pub struct Programs {
     /// The current program.
@@ -46,7 +46,7 @@ pub struct Programs {
     pub after: Arc<Program>,
 }
 
-/// A resource that differs.
+/// A resource that differs between a host's old and new graph.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceChange {
     /// The resource.
@@ -109,8 +109,8 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Use the highest store revision. The export then appears to have been written after
-            // etcd authentication was enabled.
+            // Use the highest store revision, so that the export counts as authenticated. It then
+            // appears to have been written after etcd authentication was enabled.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

@@ -1,4 +1,4 @@
-//! Describes the progress of each host with its deploy.
+//! Describes how far each host has got in applying its deploy.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ pub enum HostState {
 }
 
 impl HostState {
-    /// The state of this host.
+    /// Determines the state of `host`.
     pub fn of(host: &HostName, known: &KnownHost, deploys: &Deploys) -> HostState {
         let wanted = deploys.of_host(host).map(|(id, _)| id);
         let Some(record) = &known.record else {

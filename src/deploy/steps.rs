@@ -92,7 +92,7 @@ pub fn stages(
 mod tests {
     use super::*;
 
-    /// The stages for hosts whose names have one letter.
+    /// Returns the stages as text. Each letter in `hosts` is the name of one host.
     fn shown(steps: &str, hosts: &str, begun: Option<&str>) -> Result<String, StepError> {
         let steps: Vec<Step> = steps.split(',').map(str::parse).collect::<Result<_, _>>()?;
         let hosts = hosts.chars().map(|name| HostName::parse(&name.to_string()).unwrap());

@@ -69,7 +69,8 @@ const ABOVE_BYTES: usize = 64 * 1024;
 pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<usize> {
     let shown = text.get(line..end)?;
     if line > 0 && text.as_bytes()[line - 1] != b'\n' {
-        // The excerpt starts in the middle of a long line. Its field is unknown, so hide all of it.
+        // The excerpt starts in the middle of a long line. The field that it belongs to is unknown,
+        // so hide the whole excerpt.
         return Some(line);
     }
     let content = line + shown.len() - shown.trim_start().len();
@@ -138,8 +139,8 @@ impl Indent {
     }
 
     /// Returns the indentation limit, as a column. An earlier line is a parent of this line if it
-    /// starts to the left of that column. If this line is a list item, its parent may also start in
-    /// the same column as the dash. YAML allows the key of a list to be in that column.
+    /// starts to the left of that column. If this line is a list item, its parent may also start
+    /// directly above the dash, because YAML does not require a list to be indented under its key.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

@@ -12,7 +12,7 @@ use crate::graph::{self, Graph};
 use crate::ident::ResourceId;
 
 impl Engine {
-    /// Makes `new` the running graph. Does nothing after a stop.
+    /// Makes `new` the running graph. Does nothing if the engine is stopping or has stopped.
     pub(super) fn replace_graph(&mut self, now: Timestamp, new: Arc<Graph>) {
         if matches!(self.mode, Mode::Stopping { .. } | Mode::Stopped) {
             return;
@@ -75,7 +75,7 @@ impl Engine {
         self.slots.reserve(new.vertices.len());
         for (id, vertex) in &new.vertices {
             if let Some(mut slot) = kept.next_if(|slot| slot.id.resource == *id) {
-                // Use the new graph's copy, so that the old graph can be freed.
+                // Use the new graph's copy of the vertex, so that the old graph can be freed.
                 slot.vertex = Arc::clone(vertex);
                 self.slots.push(slot);
                 continue;

@@ -76,8 +76,9 @@ impl Locks {
         true
     }
 
-    /// Picks the next lock that has changed, and returns the slots at the front of its queue. These
-    /// slots may still need other locks. Returns `None` when no changed lock is left.
+    /// Picks the next lock that has changed, and returns the slots of the vertices at the front of
+    /// its queue. These vertices may still need other locks. Returns `None` when no changed lock is
+    /// left.
     pub(super) fn candidates(&mut self) -> Option<Vec<(Ticket, usize)>> {
         let one = self.changed.pop_first()?;
         Some(self.first_in_queue(&one).collect())
@@ -92,7 +93,8 @@ impl Locks {
         });
     }
 
-    /// The slots at the front of a lock's queue: as many as the lock can still admit.
+    /// The slots of the first vertices in a lock's queue. Returns as many as the lock can still
+    /// admit.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

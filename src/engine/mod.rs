@@ -2,8 +2,9 @@
 //! agent has to carry out.
 //!
 //! The engine decides when resources are watched, run and cancelled, and when the graph has
-//! converged. It reads no clock and does no I/O. The agent answers its commands with events. An
-//! event about something that no longer exists is ignored, so events may arrive in any order.
+//! converged. It reads no clock and does no I/O. The agent answers the engine's commands with
+//! events. An event about something that no longer exists is ignored, so events may arrive in any
+//! order.
 //!
 //! The cost of a step depends on the size of the change. Each vertex keeps counts of its unfinished
 //! and its failed predecessors. When a vertex changes, only its successors need to update their
@@ -79,7 +80,7 @@ pub struct Engine {
     limited_retries: usize,
     /// Number of vertices whose current or next run is only a routine check, such as a poll.
     routine_checks: usize,
-    /// A routine check changed something or failed.
+    /// Whether a routine check changed something or failed.
     check_found_work: bool,
     mode: Mode,
     /// No more resources are expected from other hosts.
@@ -195,7 +196,8 @@ impl Engine {
         (self.slots[at].id.generation == vertex.generation).then_some(at)
     }
 
-    /// Does the same as [`Engine::position`], but first tries the slots near the last one found.
+    /// Does the same as [`Engine::position`], but first tries the slot at `last_found` and the next
+    /// slot.
     fn position_near(&mut self, id: &ResourceId) -> Option<usize> {
         let is = |at: &usize| self.slots.get(*at).is_some_and(|slot| slot.id.resource == *id);
         let near = [self.last_found + 1, self.last_found].into_iter().find(is);

@@ -9,7 +9,7 @@ pub(super) struct Run {
     /// The value of `reasons` at the start of this run. `reasons` counts the vertex's reasons to
     /// run. A reason that arrives later needs another run.
     pub(super) covered_reasons: u64,
-    /// Whether the successors had yet to be notified of an earlier change at the start of this run.
+    /// Whether this run started before the successors were notified of an earlier change.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

@@ -54,9 +54,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // This run started without a rate limit token, because its event looked like an echo of
-            // the previous run. But this run changed something or failed, so the event was not an
-            // echo. Take the token now.
+            // This run started without a rate limit token, because its event looked like an echo
+            // (an event caused by the previous run). But this run changed something or failed, so
+            // the event was not an echo. Take the token now.
             bucket.take_in_advance(now);
         }
         match end.result {

@@ -61,7 +61,8 @@ impl Timers {
         })
     }
 
-    /// Removes and returns the next resource whose old run has reached its deadline.
+    /// Removes and returns the next resource whose vertex was removed or replaced, and whose old
+    /// run has reached its deadline.
     pub(super) fn next_removed_run(&mut self, now: Timestamp) -> Option<ResourceId> {
         let due = self.removed_runs.first().is_some_and(|(due, _)| *due <= now);
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)

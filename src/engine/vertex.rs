@@ -22,7 +22,7 @@ pub(super) const EXPECTED_AFTER: u8 = 3;
 /// The state of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Watch {
-    /// The watch was requested and has not been answered.
+    /// The engine has requested the watch, and does not know yet whether it was set up.
     Arming,
     /// The watch reports all events.
     Armed,
@@ -35,7 +35,7 @@ pub(super) enum Watch {
 pub(super) struct Successor {
     /// The slot of the successor.
     pub(super) to: usize,
-    /// A change of the predecessor refreshes the successor.
+    /// Whether a change of the predecessor refreshes the successor.
     pub(super) notify: bool,
 }
 
@@ -78,13 +78,14 @@ pub(super) struct VertexState {
     pub(super) retries: Retries,
     /// When the timer of this vertex expires, as registered in [`super::timers::Timers`].
     pub(super) timer: Option<Timestamp>,
-    /// The ticket of this vertex in the queues for locks.
+    /// The ticket that marks this vertex's place in the queues for locks.
     pub(super) ticket: Option<Ticket>,
     /// The only reason to run is a routine check, and nothing is expected to change.
     pub(super) routine_check: bool,
     /// This vertex is included in the engine's count of routine checks.
     pub(super) counted_as_check: bool,
-    /// This vertex is included in the engine's count of limited retries.
+    /// This vertex is included in the engine's count of scheduled retries. That count covers only
+    /// vertices with a limited number of retries.
     pub(super) counted_as_retry: bool,
     /// True if the vertex is new. Also true if it has failed or been blocked since its last
     /// successful run. When such a vertex succeeds, the engine retries the successors that have
@@ -254,7 +255,7 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Postpone the event until the run has ended. The result then shows whether the run
+            // Postpone the event until the run has ended. The run's result shows whether the run
             // itself may have caused the event.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}

@@ -107,9 +107,9 @@ impl ConvergenceRecord {
     }
 }
 
-/// The checksum of one host's export set. The checksums of all hosts are added up. `revision` is
-/// the store revision of the host's publisher record, which describes the set. The two `flags` say
-/// whether the exports are live and whether all of them have arrived.
+/// The checksum of one host's export set. The caller adds up the checksums of all hosts. `revision`
+/// is the store revision of the host's publisher record, which describes the set. The two `flags`
+/// say whether the exports are live and whether all of them have arrived.
 pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }

@@ -32,7 +32,8 @@ impl Address {
         ExportTopic::new(&self.channel, &self.kind)
     }
 
-    /// The kind and name that the resource has on this host, unless a rule renames it.
+    /// The kind and name that the resource gets when this host collects it, unless a collect rule
+    /// renames it.
     pub fn id(&self) -> ResourceId {
         ResourceId::new(self.kind.as_str(), self.name.as_str())
     }
@@ -66,7 +67,7 @@ impl fmt::Display for ExportTopic {
     }
 }
 
-/// The content of a record, as far as this agent understands it.
+/// The content of an export's record in the store, as far as this agent understands it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     /// The fields. They match the record's digest, but their names and types are not checked yet.

@@ -51,7 +51,7 @@ fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> 
 }
 
 fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
-    // Compare the origin too, because automatic edges depend on it.
+    // Compare the origin (local or collected) too, because automatic edges depend on it.
     before.receives == after.receives
         && before.origin == after.origin
         && before.meta.autoedge == after.meta.autoedge

@@ -55,9 +55,10 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether an automatic edge may make `other` wait for this directory. A collected directory
-    /// delays only resources that were collected from the same host. Without this restriction, one
-    /// host's failing directory could block local resources and the exports of all other hosts.
+    /// Whether `other` may get an automatic edge from this directory, and so wait for it. A
+    /// collected directory delays only resources that were collected from the same host. Without
+    /// this restriction, one host's failing directory could block local resources and the exports
+    /// of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,

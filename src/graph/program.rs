@@ -54,7 +54,8 @@ impl fmt::Debug for Built {
 pub struct FieldMistake {
     /// The field with the mistake, or `None` if the mistake concerns the whole resource.
     pub field: Option<&'static str>,
-    /// The message. It points to the field's value, or else to the resource's name.
+    /// The message. It points to the field's value in the graph file, or else to the resource's
+    /// name.
     pub diagnostic: Diagnostic,
 }
 

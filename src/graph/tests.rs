@@ -357,8 +357,8 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // The command runs only at a refresh. Until then, the resource sends the fallback in
-    // `send_stdout`.
+    // The command runs only at a refresh. Until then, the resource sends the fallback value from
+    // its `send_stdout` field.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

@@ -100,8 +100,8 @@ pub(super) fn replace_if<'a>(
     write().map_err(|error| explain(at.path, &error))
 }
 
-/// The text to append to the outcome if a replaced file had several hard links. `names` is the
-/// number of links.
+/// The text to append to a run's outcome message if the replaced file had several hard links.
+/// `names` is the number of links.
 pub(super) fn unlinked(names: u64) -> &'static str {
     if names > 1 { " (its other hard links keep the old content)" } else { "" }
 }

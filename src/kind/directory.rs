@@ -378,7 +378,8 @@ impl<'a> Temporary<'a> {
         if found.mode() != wanted.mode() {
             old.set_permissions(wanted.permissions())?;
         }
-        // Owner and mode are set first, because the content may be secret.
+        // Copy the content only after the owner and mode are set, because the content may be
+        // secret.
         io::copy(&mut new, &mut old)?;
         old.set_len(wanted.len())?;
         // The old content was overwritten in place, so wait until the new content is on the disk.

@@ -1,8 +1,9 @@
 //! Lets only one thread at a time modify a directory.
 //!
 //! The kernel has its own lock for each directory. But threads spin while they wait for that lock,
-//! and spinning wastes processor time. In this module, a thread waits only until a timeout, and
-//! then continues without the module's lock. So one hanging thread cannot block all other threads.
+//! and spinning wastes processor time. This module adds a lock with a timeout. If the wait times
+//! out, the thread continues without that lock. So one hanging thread cannot block all other
+//! threads.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -41,7 +41,8 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["input"],
-    // Collecting this kind is dangerous, because it can read every file that the agent can read.
+    // Collecting a `gzip` resource from another host is dangerous, because the resource can read
+    // every file that the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,
@@ -216,7 +217,7 @@ mod tests {
         assert_eq!(gzip.watches(), [path(&dir.path().join("out.gz")), path(&input)]);
     }
 
-    /// Simulates a named pipe that replaces the input after the input was checked.
+    /// Simulates a race: the input file passes its check and is then replaced by a named pipe.
     #[test]
     fn pipe_delays_nobody_and_the_output_is_private() {
         let dir = tempfile::tempdir().unwrap();

@@ -160,9 +160,9 @@ enum Action {
 /// The result of one attempt to read and then write the key.
 enum Tried {
     Done(Outcome),
-    /// The store rejected the write, because the key changed after the read. The string is set if
-    /// the write was sent twice because the first answer was lost. In that case, the first copy may
-    /// itself have changed the key. The string describes the write.
+    /// The store rejected the write, because the key changed after the read. If the answer to a
+    /// write is lost, the write is sent again, and the first copy may itself have changed the key.
+    /// Only in that case is the string set. It describes the write.
     Refused(Option<String>),
 }
 

@@ -28,7 +28,8 @@ use crate::spec::{Fields, Value};
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
 const FILE_MAX: u64 = 16 << 20;
 
-/// The maximum number of attempts if other programs change the file during the run.
+/// The maximum number of attempts to edit the file. The edit is retried if another program changes
+/// the file during the run.
 const TRIES: usize = 5;
 
 const FIELDS: &[FieldDef] = &[

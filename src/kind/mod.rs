@@ -216,8 +216,7 @@ impl Kind {
     }
 
     /// Advice for the user if another program or host keeps undoing the resource's changes. `None`
-    /// if the resource may have another reason to make repeated changes, such as a source file that
-    /// keeps changing.
+    /// if repeated changes may have another cause, such as a source file that keeps changing.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -310,8 +309,8 @@ pub struct Context {
     pub mover: MoveAnnouncer,
     /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
-    /// The directory that the path must not leave, as a normalized absolute path. Set if another
-    /// host has chosen the rest of the path.
+    /// The directory that the resource's path must stay inside. It is normalized and absolute. This
+    /// field is set if another host has chosen the part of the path below that directory.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
@@ -463,7 +462,8 @@ pub trait Resource: Send + Sync + Debug {
     fn blocks(&self) -> bool {
         false
     }
-    /// A copy without the state from earlier runs. `None` if the resource keeps no such state.
+    /// A copy of the resource without the state from earlier runs. `None` if the resource keeps no
+    /// such state.
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
         None
     }

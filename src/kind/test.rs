@@ -12,7 +12,7 @@ use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, W
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
 
-/// The value of `answer`.
+/// The value that the resource sends under the key `answer`.
 const ANSWER: i64 = 42;
 
 const fn field(name: &'static str, ty: FieldType, doc: &'static str) -> FieldDef {

@@ -16,7 +16,7 @@ pub enum Scope {
     Export,
     /// This host.
     Host,
-    /// This host, and all exports that are combined by a `gather` rule.
+    /// This host, and all exports that one `gather` rule combines.
     Gather,
 }
 

@@ -127,7 +127,7 @@ fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
             free = y + half;
             pushed += y - wanted;
         }
-        // The loop above avoided overlaps by moving spots down, never up. To compensate, move the
+        // To avoid overlaps, the loop above only ever moved spots down. To compensate, move the
         // whole column up by the average distance that the spots moved.
         let shift = pushed / (wanted.len().max(1) as f64);
         columns[column].iter().for_each(|at| spots[*at].y -= shift);

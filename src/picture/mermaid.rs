@@ -41,7 +41,8 @@ pub fn mermaid(picture: &Picture) -> String {
     out
 }
 
-/// Escapes characters that Mermaid would read as markup. Its entities start with `#`, not `&`.
+/// Escapes characters that Mermaid would read as markup. Mermaid's character entities start with
+/// `#`, not with `&` as in HTML.
 fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

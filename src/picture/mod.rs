@@ -112,8 +112,8 @@ pub fn of(
         let link = Link { automatic, notify: edge.notify, ..link(from, to, edge.name.clone()) };
         edges.insert((from.clone(), to.clone()), link);
     }
-    // The graph omits edges to missing resources. Show them anyway, because users want to see which
-    // resources are missing.
+    // The graph omits edges to missing resources. Show these edges anyway, because users want to
+    // see which resources are missing.
     for spec in &program.edges {
         for end in [&spec.from, &spec.to] {
             nodes.entry(end.clone()).or_insert_with(|| node(end, Standing::Awaited));

@@ -33,7 +33,8 @@ pub struct FullRule {
     pub take: Take,
     /// The template for the collected resource's name on this host.
     pub name: Option<String>,
-    /// The directory that replaces the directory in an exported path, like `pattern` in mgmt.
+    /// The target directory. It replaces the directory part of an exported path, as `pattern` does
+    /// in mgmt.
     pub into: Option<String>,
     /// Fields that the rule sets. Their string values are templates.
     pub set: BTreeMap<String, Value>,

@@ -85,9 +85,9 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The watch fell behind, but the store works, so send no `Lost` event. Pause
-                // anyway: a reader that is always too slow would otherwise read all entries again
-                // and again.
+                // The watch fell behind, but the store works, so send no `Lost` event. Still pause
+                // before the retry. Without the pause, a reader that is always too slow would read
+                // all entries again and again.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };

@@ -14,9 +14,9 @@ use super::{
     WATCH_QUEUE, WatchReceiver,
 };
 
-/// How many changes the store keeps. A watch needs them if it starts at a past revision or reads
-/// slowly. The agent's own readers are at most a few thousand changes behind. A reader that falls
-/// behind by more than this limit has to read all entries again.
+/// How many changes the store keeps. A watch needs these changes if it starts at a past revision or
+/// if its reader is slow. The agent's own readers are at most a few thousand changes behind. A
+/// reader that falls behind by more than this limit has to read all entries again.
 pub const HISTORY: usize = 8192;
 
 /// The maximum number of changes in a batch, to keep the queues of slow readers small. A batch can

@@ -19,11 +19,11 @@ pub mod read_only;
 /// The prefix of all keys.
 pub const PREFIX: &str = "/quorate/1/";
 
-/// The maximum number of batches in a watch's queue, where they wait for a slow reader. When the
+/// The maximum number of batches that can wait in a watch's queue if the reader is slow. When the
 /// queue is full, the watch pauses.
 pub const WATCH_QUEUE: usize = 64;
 
-/// Id of a lease. The keys bound to a lease are deleted when it ends.
+/// Id of a lease. When a lease ends, the keys bound to it are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -45,7 +45,7 @@ pub struct Entry {
 pub struct Snapshot {
     /// The entries, sorted by key.
     pub entries: Vec<Entry>,
-    /// The revision of the store at this time.
+    /// The revision of the store when the snapshot was taken.
     pub revision: i64,
 }
 

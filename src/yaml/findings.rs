@@ -13,7 +13,7 @@ pub(super) const FOUND_MAX: usize = 2_000;
 pub(super) const MESSAGE_MAX: usize = 2_000;
 
 /// The maximum number of messages that get a "did you mean" hint. Hints are expensive, because each
-/// one compares all known names.
+/// one compares a name with all known names.
 const HINTS_MAX: usize = 50;
 
 /// The diagnostics of one file.

@@ -1,6 +1,6 @@
 //! Converts the raw text of a YAML scalar to the type that its field requires.
 //!
-//! Numbers are neither rounded nor truncated, and a quoted number is a text.
+//! Numbers are neither rounded nor truncated. A quoted number is read as a string.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Labels, the policy and authentication in the store: who may export and collect what.
+//! Tests of who may export and collect what. They cover labels, the policy, and the store's
+//! authentication.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

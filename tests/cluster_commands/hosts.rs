@@ -148,7 +148,8 @@ impl Host {
         Said::of(command.env("QUORATE_ETCD", etcd).output().expect("the program starts"))
     }
 
-    /// Writes an etcd wrapper that answers no API calls on the peer port, like etcd 3.6 and later.
+    /// Writes a wrapper that makes etcd behave like version 3.6 and later: the peer port answers no
+    /// API calls.
     pub(crate) fn etcd_without_calls(&self) -> PathBuf {
         let file = self.path("etcd-without-calls");
         let text = format!(

@@ -58,7 +58,8 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
         said.out
     );
     assert!(said.out.contains("may be missing"), "{}", said.out);
-    // The command returns only after the cluster accepts writes, so the quorum must exist now.
+    // `cluster recover` returns only after the cluster accepts writes, so the quorum must exist
+    // now.
     let report = hosts[0].cluster(&["status", "--json"]).json();
     let cluster = &report["cluster"];
     assert_eq!((&cluster["quorum"], &cluster["voters"]), (&true.into(), &1.into()), "{report}");
@@ -221,7 +222,7 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
     assert!(of(&report, "h3")["member"].is_null(), "{report}");
 }
 
-/// The snapshot still lists the lost host as online, for another minute.
+/// After the snapshot is restored, the store lists the lost host as online for another minute.
 #[test]
 fn host_restored_on_a_new_machine_publishes_at_once() {
     let start = |content: &str| {
@@ -273,8 +274,8 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
     assert_eq!(said.code, 0, "{}", said.all());
     status(&new, "1 exported");
-    // The agent waits 5 s for more exports before it gathers them. The test has to sleep, because
-    // no event marks the end of this wait when the file does not change.
+    // The agent waits 5 s for more exports before it gathers them. The gathered file does not
+    // change here, so no event marks the end of this wait. The test therefore has to sleep.
     std::thread::sleep(Duration::from_secs(7));
     let waiting = status(&new, "quorate collect accept --store");
     assert_eq!(listed(), "a", "{waiting}");

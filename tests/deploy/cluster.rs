@@ -78,8 +78,8 @@ impl Cluster {
         cluster
     }
 
-    /// Writes a `site.yaml` that manages the file `motd`. The graph also makes each of these hosts
-    /// run a shell command.
+    /// Writes a `site.yaml` that manages the file `motd`. The graph also makes each host in
+    /// `commands` run its shell command.
     pub(crate) fn also_runs(&self, commands: &[(&str, &str)]) {
         let mut text = self.managing(&["motd"]) + "  exec:\n";
         for (host, cmd) in commands {

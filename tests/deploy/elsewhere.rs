@@ -79,7 +79,7 @@ fn deployer_may_deploy_until_it_is_revoked() {
     refused.exits(1).says("this token is for a host");
     let token = cluster.token(&["--deployer"]);
     cluster.deploy("one", &["--token-file", text(&token)]).exits(0).says("h1        converged");
-    // The certificate is kept for later calls.
+    // This deploy needs no token, because the previous deploy saved a certificate.
     cluster.deploy("two", &[]).exits(0);
     cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
     cluster.deploy("three", &[]).exits(0);

@@ -13,8 +13,8 @@ use crate::support::etcd::etcd;
 use crate::support::host::WITH_FAULTS;
 use crate::support::{Agent, LONG, wait_with};
 
-/// The time limit for the next deploy after a kill: 30 s until the killed command's lease expires,
-/// plus 2 s.
+/// The time limit for the next deploy after a deploy command was killed. The killed command's lease
+/// takes 30 s to expire, and the limit adds 2 s.
 const NEXT: Duration = Duration::from_secs(30 + 2);
 
 #[test]

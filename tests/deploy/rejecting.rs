@@ -1,4 +1,4 @@
-//! Tests deploys that are rejected by the command or by a host.
+//! Tests deploys that are rejected by `quorate deploy` or by a host.
 
 use std::fs;
 
@@ -91,7 +91,7 @@ fn rejecting_host_keeps_its_graph_which_follows_exports() {
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
 }
 
-/// Another version of the command could store a deploy that this agent cannot compile.
+/// Another version of `quorate deploy` could store a deploy that this agent cannot compile.
 #[test]
 fn host_rejects_stored_deploy_that_does_not_compile() {
     let cluster = collecting();

@@ -81,8 +81,8 @@ async fn renewal_rejects_names_of_other_live_hosts() {
     assert!(said.contains("`h1` belongs to h1"), "{said}");
     let said = ask(&["h2", "127.0.0.1", "localhost"]).await;
     assert!(said.contains("BEGIN CERTIFICATE"), "agents of one machine share addresses: {said}");
-    // A join token can allow the new host's certificate to contain a name of another host. Hosts
-    // behind NAT need this.
+    // A join token can list shared names. The new host's certificate may contain such a name even
+    // if another host uses it. Hosts behind NAT need shared names.
     let ask_with = async |shared: &[&str]| {
         let shared = shared.iter().map(|name| (*name).to_owned()).collect();
         let wanted = Request::SharedToken { seconds: 60, uses: 1, shared };

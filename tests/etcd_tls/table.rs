@@ -27,8 +27,8 @@ enum Deed {
     /// A write that labels or decommissions a host. Both affect whether the host can be a voter.
     DecideWhoVotes,
     ChangeMembers,
-    /// A write to the record that links a host to its member. This record grants access to the CA
-    /// key.
+    /// A write to the record that links a host to its etcd member. This record grants access to the
+    /// CA key.
     IssueCertificates,
 }
 
@@ -39,7 +39,7 @@ enum Who<'a> {
     Anybody,
     /// A host without a vote.
     Host(&'a Site),
-    /// A member with its certificate.
+    /// An etcd member that presents its certificate.
     Member(&'a Site),
 }
 

@@ -89,7 +89,8 @@ async fn three_agents_join_by_tokens_within_5_seconds() {
         let trust = vec![format!("--cacert={}", file("authority.crt"))];
         assert!(!etcdctl(&ask("http", &[])).await.0, "plain on {port}");
         assert!(!etcdctl(&ask("https", &trust)).await.0, "without a certificate on {port}");
-        // With TLS, the peer port speaks only etcd's own protocol.
+        // Skip the client request at the peer port. With TLS, that port speaks only etcd's peer
+        // protocol.
         if port != sites[1].client {
             continue;
         }

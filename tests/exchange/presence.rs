@@ -27,8 +27,8 @@ pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: her
     content: \"{% for e in exports %}{{ e.name }}\\n{% endfor %}\"\n- rule: files\n  kind: \
     file\n  into: DIR/here/\n";
 
-/// One etcd and a collecting agent, `lb1`. The store client `seen` receives the same events as
-/// `lb1`, and counts them.
+/// One etcd and a collecting agent, `lb1`. `seen` is a store client that receives and counts the
+/// same events as `lb1`.
 pub(super) struct Site {
     pub(super) etcd: Etcd,
     pub(super) folder: tempfile::TempDir,
@@ -218,8 +218,8 @@ fn second_agent_with_same_host_name_publishes_nothing() {
     let first = site.web1(&["a"], &[]);
     site.lists(&["a"]);
     let before = site.keys();
-    // A real second agent with this name would be rejected at its start. This publisher bypasses
-    // that check, and must still be rejected.
+    // A real second agent with this name would be rejected at its start. The test's publisher skips
+    // that startup check, but must still be rejected.
     let second = site.runtime.block_on(async {
         let folder = site.folder.path().join("second");
         let second =

@@ -40,7 +40,7 @@ collect:
     )
 }
 
-/// The output of a command for a host's agent.
+/// Runs a `quorate` command against the agent of `host`, and returns the output.
 fn ask(folder: &Path, host: &str, words: &[&str]) -> String {
     let state = folder.join(format!("state-{host}"));
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -155,7 +155,7 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
     assert_hidden(folder, &etcd);
     assert_described(folder);
 
-    // A restart writes nothing, because the export has the same bytes.
+    // A restarted agent does not write the export again, because sealing gives the same bytes.
     let before = record(&etcd).expect("it is there");
     drop(agents.remove(0));
     agents.insert(0, Agent::start(folder, &etcd, "web1", &exporting(SECRET)));

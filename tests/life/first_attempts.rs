@@ -139,7 +139,7 @@ fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let mut third = h3.start(&[&h1]);
     third.role(LONG, "learner");
     let lines = first.log().lines().count();
-    // A flood would write ten lines a second.
+    // If h1 flooded its log, it would write ten lines a second.
     std::thread::sleep(Duration::from_secs(2));
     let more = first.log().lines().count() - lines;
     assert!(more <= 3, "{more} lines in 2 s: {}", first.log());

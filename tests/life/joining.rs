@@ -167,8 +167,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // Wait for the flags, because etcd may be restarting. The agent restarts it if the member list
-    // has changed since etcd's start.
+    // Wait for the flags, because etcd may be restarting. The agent restarts etcd if the member
+    // list has changed since etcd started.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();
@@ -181,8 +181,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, set when it was \
         created; this member ignores its own values, 80 and 800";
     assert!(log.contains(said), "{log}");
-    // Restart the member with other flags while the first host is down. The member must still use
-    // the cluster's timings.
+    // Stop the first host. Then restart the second host with timing flags that differ from the
+    // cluster's. The second host must still use the cluster's timings.
     drop(first);
     second.kill();
     let second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));

@@ -29,7 +29,7 @@ struct Moment {
     after: Duration,
 }
 
-/// The n-th moment, independent of the ones before it (splitmix64).
+/// Computes the n-th kill moment with splitmix64, without computing the earlier moments.
 fn moment(n: usize) -> Moment {
     let dice = |within: Range<u64>| {
         let mut mixed = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -67,8 +67,8 @@ fn leaves(size: usize, way: Way) {
         Way::Terminate => String::new(),
     };
     if size == 1 {
-        // The last host cannot hand its data to another host, so it keeps the data. The command
-        // announces this.
+        // The last host cannot hand its data to another host, so it keeps the data. The output of
+        // `cluster leave` says that the host is the only voter.
         assert!(said.is_empty() || said.contains("h1 is the only voter"), "{said}");
         writer.end();
         assert_eq!(agents[0].stop(Signal::SIGINT, LONG).0, 0, "{}", agents[0].log());

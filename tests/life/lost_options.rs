@@ -39,7 +39,7 @@ enum State {
     Alone,
 }
 
-/// The mistake in the options of a start.
+/// A mistake in the options that an agent is started with.
 #[derive(Clone, Debug)]
 enum Wrong {
     Missing(String),
@@ -148,7 +148,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Keep `--hostname`. A real machine would keep its host name without this option.
+        // Keep `--hostname`. It stands in for the machine's own host name, which a real machine
+        // would not lose.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);
@@ -159,7 +160,7 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
             let value = &mut options[at(flag) + 1];
             *value = match value.parse::<u64>() {
                 Ok(number) => (number + 1).to_string(),
-                // Another port, another name or another directory.
+                // Appending `1` gives a different port, name or directory.
                 Err(_) => value.clone() + "1",
             };
         }

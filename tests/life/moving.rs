@@ -1,5 +1,5 @@
-//! Whole clusters that were killed, members with new addresses, and members with another version of
-//! etcd.
+//! Tests clusters whose members were all killed, members with new addresses, and members with
+//! another version of etcd.
 
 use std::path::PathBuf;
 use std::process::Command;

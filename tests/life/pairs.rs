@@ -80,8 +80,8 @@ fn left_over(hosts: &[Host]) -> Result<(), String> {
     })
 }
 
-/// Tests one pair. Returns the time from the last kill until there are five voters and no
-/// leftovers.
+/// Tests one pair. Returns the time from the last kill until there are five voters and no leftover
+/// records in the store.
 fn play(joiner: &str, decider: &str) -> Duration {
     let hosts = ["h1", "h2", "h3", "h4", "h5"].map(Host::new);
     let armed = hosts[0].folder().join("armed");

@@ -1,4 +1,5 @@
-//! Rejected starts: the full message, the exit code, and an unchanged state directory.
+//! Tests cases in which the agent must not start. The tests check the full message and the exit
+//! code, and that the state directory is unchanged.
 
 use std::fs;
 use std::net::TcpListener;
@@ -116,8 +117,8 @@ fn contradicting_and_incomplete_flags_are_rejected() {
     }
     let mut words = host.words(&[]);
     words.insert(0, "--no-server".into());
-    // The command line parser rejects this start, and names the flag in the next line of its
-    // message.
+    // The command-line parser rejects these arguments. The next line of its message names the
+    // missing flag.
     host.refused(&words, 2, "the following required arguments were not provided:");
     assert!(!host.state().exists());
 }
@@ -215,7 +216,7 @@ fn state_without_valid_identity_is_rejected() {
     healthy(&[&agent], 1);
 }
 
-/// Swaps first the etcd data of two hosts, and then a whole state directory.
+/// First swaps the etcd data of two hosts. Then gives one host the other's whole state directory.
 #[test]
 fn data_of_another_member_is_rejected_without_a_quorum() {
     let hosts = ["h1", "h2"].map(Host::new);

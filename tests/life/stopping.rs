@@ -26,7 +26,8 @@ fn in_time(what: &str, (code, took): (i32, Duration), wanted: i32, seconds: u64)
     assert!(took < Duration::from_secs(seconds), "{what}: {took:?}");
 }
 
-/// Sends SIGINT to an agent in each role. Then all hosts start again in another order.
+/// Sends SIGINT to one agent of each role, such as client or leader. Then all hosts start again in
+/// another order.
 #[test]
 fn every_role_leaves_within_3_seconds() {
     let (hosts, agents) = three();
@@ -199,8 +200,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(slowest < Duration::from_secs(1), "{slowest:?}");
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
-    // A kill can leave etcd with an empty log. With such a log, etcd can never elect a leader. The
-    // agent archives such data as `unfounded`. No other data may be archived.
+    // A kill can leave etcd with an empty Raft log. With such a log, etcd can never elect a leader.
+    // The agent archives such data as `unfounded`. No other data may be archived.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }

@@ -26,7 +26,7 @@ use quorate::store::{Committed, Txn};
 use super::decider::{Decider, clocks};
 use super::world::{Luck, World};
 
-/// The desired size that the first host sets.
+/// The desired cluster size, which the first host sets.
 pub(crate) const IDEAL: u16 = 3;
 /// How long a stopped host counts as away, in seconds.
 const AWAY: u64 = 30;
@@ -40,12 +40,12 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The agent's claim on its host name at the time when it offered to become a member.
+    /// The name claim that the agent held when it offered to become a member.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
     ladder: Option<Leave>,
-    /// The time of the shutdown plan, and whether the agent planned to leave the cluster.
+    /// When the agent planned its shutdown, and whether it planned to leave the cluster.
     plan: Option<(u64, bool)>,
     /// Whether the agent was asked to stop during a period without faults.
     pub(crate) calm: bool,
@@ -516,7 +516,8 @@ impl World {
         }
     }
 
-    /// Checks that the printed plan matches the result, unless there was a fault meanwhile.
+    /// Checks that the host left or stayed as its shutdown plan said. Skips the check if there was
+    /// a fault meanwhile.
     fn judge_plan(&mut self, i: usize, agent: &Agent) {
         let Some((since, goes)) = agent.plan else { return };
         if !agent.calm || self.disturbed > since || self.unlucky >= since {

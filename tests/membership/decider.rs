@@ -1,6 +1,6 @@
 //! The simulated controller. It reads the cluster state, claims the controller role and changes the
 //! membership, sometimes slowly. It has only the information that a real controller has. The test
-//! compares its changes with the true state.
+//! checks the controller's changes against the true state of the cluster.
 
 use std::time::Duration;
 
@@ -57,7 +57,8 @@ impl World {
     pub(crate) fn decide(&mut self, i: usize, agent: &mut Agent) {
         let member = self.hosts[i].child.as_ref().and_then(|c| c.member);
         let leads = member.is_some() && member == self.etcd.leader && self.led(i);
-        // A slow controller does not know yet that another member leads.
+        // A controller with a pending action keeps running, because it does not know yet that
+        // another member is the leader.
         let busy = agent.decider.as_ref().is_some_and(|decider| decider.pending.is_some());
         if !leads && !busy {
             agent.decider = None;

@@ -413,7 +413,7 @@ impl World {
         let now = self.now;
         if let Some(child) = &mut self.hosts[i].child {
             child.member = Some(member);
-            // A member with data has almost the whole log.
+            // A member that kept its etcd data already has almost the whole raft log.
             child.caught_up_at = if knows { now } else { child.caught_up_at.max(now) };
         }
         None

@@ -273,7 +273,7 @@ fn text_log_omits_run_fields() {
     assert!(!agent.log().contains("run{"), "{}", agent.log());
 }
 
-/// Sends a request to the metrics address in the log, and returns the response.
+/// Finds the metrics address in the log, sends a request to that address, and returns the response.
 fn ask_metrics(log: &str, request: &[u8]) -> String {
     let at = log.split_once("metrics on http://").and_then(|(_, rest)| rest.split_once('/'));
     let mut stream = TcpStream::connect(at.expect("an address").0).expect("it listens");

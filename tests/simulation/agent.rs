@@ -209,7 +209,7 @@ impl Agent {
     }
 
     /// The requests that the agent must now send to the store to publish its exports. `None` until
-    /// the agent has seen its earlier writes.
+    /// the agent has read its own earlier writes back from the store.
     pub(crate) fn publish(&mut self) -> Option<Wish> {
         if !self.complete || self.seen < self.written {
             return None;
@@ -221,7 +221,8 @@ impl Agent {
         );
         let fresh = format!("{} {}", self.host, self.me.run);
         match standing(&self.me, self.roster.present(&self.host), &own, self.written) {
-            // Simulated agents have no name claim, so they never inherit a record.
+            // Simulated agents do not claim their host name in the cluster, so they never inherit a
+            // presence record.
             PresenceState::Taken { .. } | PresenceState::Inherited { .. } => None,
             PresenceState::Ours { lease, session, revision } => {
                 self.lease = Some(lease);

@@ -1,5 +1,5 @@
-//! A simulated store for all hosts, with revisions, transactions and leases. It loses no data. The
-//! environment decides which messages get lost.
+//! A simulated store for all hosts, with revisions, transactions and leases. The store itself loses
+//! no data. The rest of the simulation decides which messages get lost.
 
 use std::collections::BTreeMap;
 

@@ -319,7 +319,8 @@ impl World {
         Ok(())
     }
 
-    /// Ends a run: compares the disk with the resource and corrects it. A cancelled run fails.
+    /// Ends a run: compares the disk with the resource, and corrects the disk. A cancelled run
+    /// fails.
     fn run_ends(&mut self, at: usize, run: RunId) -> Result<(), String> {
         let unlucky = self.now < TROUBLE && self.dice.one_in(10);
         let host = &mut self.hosts[at];
@@ -426,7 +427,7 @@ impl World {
                     return Err(format!("{}: {path} is {is:?}, not {content:?}", host.name));
                 }
             }
-            // Add the two directories, which have no content.
+            // Also count the two directory resources, which have no content.
             let vertices = expected.len() + 2;
             if agent.graph.vertices.len() != vertices {
                 let ids: Vec<_> = agent.graph.vertices.keys().collect();

@@ -41,7 +41,7 @@ impl Authority {
     }
 }
 
-/// Gives a file this mode.
+/// Sets the mode of a file.
 pub(crate) fn mode(file: &Path, mode: u32) {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).expect("a mode");

@@ -16,8 +16,8 @@ use sha2::{Digest, Sha256};
 use super::etcd::{etcd, ports};
 use super::{Agent, LONG, PROGRAM, RARE_LOOK, wait_with};
 
-/// The agent that cargo built with the tests. `QUORATE_FAULT` names a step at which the agent dies.
-/// This works only in debug builds.
+/// The agent that cargo built with the tests. It dies at the step that `QUORATE_FAULT` names. That
+/// variable works only in debug builds.
 pub(crate) const WITH_FAULTS: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// Parses an environment variable as `N` or `N..M`. Calls `usual` if the variable is not set.
@@ -269,7 +269,8 @@ pub(crate) fn three() -> ([Host; 3], [Agent; 3]) {
 pub(crate) struct Trace(BTreeMap<PathBuf, (u32, String)>);
 
 impl Trace {
-    /// The current content. It is empty if the directory does not exist.
+    /// Reads the current content of the directory. The result is empty if the directory does not
+    /// exist.
     pub(crate) fn of(folder: &Path) -> Trace {
         let mut found = BTreeMap::new();
         let mut left = vec![folder.to_owned()];

@@ -63,7 +63,7 @@ impl Site {
         }
     }
 
-    /// The settings of a client.
+    /// The settings of an agent that is only a client and runs no etcd.
     pub(crate) fn client_config(&self, seeds: &[&str]) -> Config {
         let mut config = self.config(seeds);
         config.flags.no_server = true;
@@ -158,7 +158,7 @@ pub(crate) async fn etcdctl(words: &[String]) -> (bool, String) {
 }
 
 impl Authority {
-    /// Gives an agent a certificate of this authority.
+    /// Gives an agent a certificate signed by this certificate authority.
     pub(crate) fn give(&self, config: &mut Config, names: &[&str], until: i32) {
         let (cert, key) = self.issue(config.host.as_str(), names, until);
         let tls = &mut config.flags.tls;

@@ -22,7 +22,8 @@ use serde_json::Value;
 
 pub(crate) use self::program::PROGRAM;
 
-/// Time limit in seconds. Every step here takes less on a loaded machine with two cores.
+/// The usual time limit for one test step, in seconds. It is long enough for a busy machine with
+/// two cores.
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
@@ -89,8 +90,8 @@ impl Site {
         Site { folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
-    /// Creates an empty folder outside the system's temporary folder. The system's folder is
-    /// shared, so files of other programs would wake the agent there.
+    /// Creates an empty folder outside the system's temporary folder. Other programs also write to
+    /// the system's folder, and their files would wake the agent.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }
@@ -121,7 +122,8 @@ impl Site {
         std::fs::read_to_string(self.path(name)).ok()
     }
 
-    /// Starts an agent with its state in `state` and these further arguments.
+    /// Starts an agent with `words` as further arguments. Its state directory is the subfolder
+    /// `state`.
     pub(crate) fn agent(&self, words: &[&str]) -> Agent {
         self.agent_with(None, words)
     }

@@ -14,7 +14,8 @@ use super::support::{PROGRAM, Site, state_of, wait_for};
 struct Host(Process);
 
 impl Host {
-    /// Runs the graph `NAME.yaml` of the site on the host with this name.
+    /// Starts an agent with the host name `name`. It runs the graph `NAME.yaml` from the test
+    /// folder `site`.
     fn start(site: &Site, name: &str, flags: &[String]) -> Host {
         let log = std::fs::File::create(site.path(&format!("{name}.log"))).expect("a log");
         let mut command = Command::new(PROGRAM);
@@ -39,7 +40,8 @@ impl Drop for Host {
     }
 }
 
-/// A cluster of these hosts, whose graphs are in the site. The first one runs etcd.
+/// Starts a cluster of these hosts. Their graphs are in the test folder `site`. The first host runs
+/// etcd.
 fn cluster(site: &Site, names: &[&str]) -> Vec<Host> {
     let client = format!("http://127.0.0.1:{}", ports(1));
     let flag = |name: &str, value: &str| [name.to_owned(), value.to_owned()];

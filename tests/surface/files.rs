@@ -8,14 +8,14 @@ use std::process::Command;
 use super::support::{Agent, PROGRAM, Site, state_of, wait_for};
 use super::{converged, refused};
 
-/// Waits until a file of the site has this content.
+/// Waits until a file in the test's folder has this content.
 fn holds(site: &Site, seconds: u64, name: &str, text: &str) {
     wait_for(seconds, &format!("{name} holds {text:?}"), || {
         site.read(name).filter(|found| found == text)
     });
 }
 
-/// Waits for the state of a resource. `DIR` in its id is the folder.
+/// Waits until a resource has this state. `DIR` in `id` stands for the test's folder.
 fn has_state(site: &Site, agent: &Agent, id: &str, state: &str) -> serde_json::Value {
     let id = site.fill(id);
     agent.status_where(10, &format!("{id} is {state}"), |one| state_of(one, &id) == state)

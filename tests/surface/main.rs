@@ -1,6 +1,6 @@
 //! Compatibility with the YAML files of mgmt. One table names a test for each of the 68 files in
-//! mgmt's `examples/yaml`. Another table does so for mgmt's shell tests about YAML. The tests use
-//! their own graphs, with shorter sleeps and intervals.
+//! mgmt's `examples/yaml`. A second table names a test for each of mgmt's YAML-related shell tests.
+//! The tests use their own graphs, with shorter sleeps and intervals.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -18,7 +18,7 @@ use std::process::{Command, Output};
 
 use support::{PROGRAM, Site};
 
-/// Runs a graph to its end and returns its folder.
+/// Runs a graph until it has converged, and returns the test's folder.
 fn converged(graph: &str) -> Site {
     let site = Site::new();
     site.write("site.yaml", graph);
@@ -42,8 +42,8 @@ fn refused(graph: &str) -> String {
     said
 }
 
-/// The test that covers an example: the path of its source file, and a text that this file must
-/// contain.
+/// The test that covers one of mgmt's examples: the path of the test's source file, and a text that
+/// this file must contain.
 type Shown = (&'static str, &'static str);
 
 const ORDER: &str = "tests/surface/order.rs";

@@ -1,4 +1,5 @@
-//! The order and the duration of commands in chains, diamonds and fans.
+//! Tests the order and the duration of commands in graphs that are shaped like chains, diamonds and
+//! fans.
 //!
 //! Where mgmt's examples sleep for ten seconds, these tests sleep for [`TEN`] milliseconds.
 
@@ -15,7 +16,7 @@ const EXCESS_MAX: u64 = 5;
 
 /// Commands that record their start and end.
 pub(crate) struct Steps<'a> {
-    /// Names, and how long each sleeps in milliseconds.
+    /// The name of each command, and its sleep time in milliseconds.
     pub(crate) steps: &'a [(&'a str, u32)],
     /// Pairs of names: the first runs before the second.
     pub(crate) edges: &'a [(&'a str, &'a str)],
@@ -23,7 +24,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) more: &'a str,
 }
 
-/// The recorded times of a graph.
+/// The times that were recorded during one run of a graph.
 pub(crate) struct Done {
     site: Site,
     took: Duration,
@@ -49,7 +50,7 @@ impl Steps<'_> {
         text
     }
 
-    /// Runs the graph to its end. The order must match the edges.
+    /// Runs the graph to its end. The commands must run in the order that the edges require.
     pub(crate) fn run(&self, flags: &[&str]) -> Done {
         let site = Site::new();
         site.write("site.yaml", &self.graph());

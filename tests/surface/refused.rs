@@ -3,7 +3,7 @@
 
 use super::{answer, refused};
 
-/// The name of an mgmt example, resources that are equivalent to it, and the expected error
+/// A test case: the name of an mgmt example, the equivalent resources, and the expected error
 /// messages.
 struct Row {
     file: &'static str,

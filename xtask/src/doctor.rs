@@ -172,7 +172,7 @@ fn one_delay(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings
 }
 
-/// Reads the result of a test from the output.
+/// Reads the result of one network fault test from the container's output.
 fn tried((what, _, way): &(&'static str, &str, &str), lines: &[String]) -> Finding {
     let said = lines.iter().find_map(|line| line.strip_prefix(&format!("{what} ")));
     let (fine, text) = match said {

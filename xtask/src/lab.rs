@@ -156,8 +156,8 @@ impl Lab {
         timeout: Duration,
     ) -> anyhow::Result<Output> {
         runtime()?.block_on(async {
-            // Address the container by name. This saves one engine request for each of the many
-            // commands in an example.
+            // Refer to the container by name. This saves one request to the container engine per
+            // command, and an example runs many commands.
             let id = self.container(node)?;
             Ok(command::shell(&self.engine, &id, command, timeout).await?)
         })
@@ -216,7 +216,7 @@ impl Lab {
         })
     }
 
-    /// The pid of a node's main process on the engine's machine.
+    /// The pid of a node's main process, as seen on the machine that runs the container engine.
     pub(crate) fn process(&self, node: &str) -> anyhow::Result<u32> {
         let container = self.container(node)?;
         Ok(runtime()?.block_on(self.engine.process(&container))?)
@@ -332,7 +332,7 @@ pub(crate) fn agent(words: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The runtime for all labs of the process.
+/// The Tokio runtime that all labs in this process share.
 fn runtime() -> anyhow::Result<&'static Runtime> {
     static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
     let made = RUNTIME.get_or_init(|| {
@@ -471,7 +471,8 @@ async fn on_signal() {
 mod tests {
     use super::*;
 
-    /// Whether an engine is available. If an engine is required but not available, the test fails.
+    /// Whether a container engine is available. If an engine is required but not available, the
+    /// test fails.
     fn engine_there() -> bool {
         let engine = runtime().unwrap().block_on(Engine::connect());
         let required = std::env::var_os("CI").is_some()

@@ -18,7 +18,7 @@ impl Exit {
     pub(crate) const FAILED: u8 = 1;
     /// The request is not valid.
     pub(crate) const USAGE: u8 = 2;
-    /// The engine does not answer, or a program is missing.
+    /// The container engine does not answer, or a program is missing.
     pub(crate) const MISSING: u8 = 3;
     /// The cluster or node does not exist.
     pub(crate) const ABSENT: u8 = 4;
@@ -26,7 +26,7 @@ impl Exit {
     pub(crate) const CONFLICT: u8 = 5;
     /// The time limit expired.
     pub(crate) const TIMED_OUT: u8 = 6;
-    /// The machine does not support the fault, or the fault had no effect.
+    /// The machine cannot inject the requested fault, or the injected fault had no effect.
     pub(crate) const NO_EFFECT: u8 = 7;
     /// The operation failed for some objects, but not for all.
     pub(crate) const PARTIAL: u8 = 8;

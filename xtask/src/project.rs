@@ -31,7 +31,8 @@ pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The image of helpers that change a node's network.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
-/// The image name under which the local engine stores the programs of its nodes.
+/// The image name under which the local engine stores the programs of its nodes. This engine runs
+/// nodes as plain processes.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
 /// The text that starts the header of a chapter.

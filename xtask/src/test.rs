@@ -153,7 +153,7 @@ fn run_lane<'a>(
 enum Output {
     /// Prints each line immediately.
     Live,
-    /// Collects the lines in this text.
+    /// Appends each line to this string.
     Kept(String),
 }
 
@@ -304,8 +304,8 @@ impl<'a> FirstRun<'a> {
     }
 }
 
-/// Runs the tests, forwards their output and counts the results. Returns the first exit status that
-/// reports a failure.
+/// Runs the tests, forwards their output and counts the results. If any test program fails, returns
+/// the exit status of the first that failed.
 fn watch(
     kind: &Kind,
     runner: &Runner,
@@ -482,8 +482,8 @@ impl Tally {
         all
     }
 
-    /// Returns the rows of the table. A program without a summary counts as one test. If a program
-    /// fails without naming a failed test, this counts as one failure.
+    /// Returns the rows of the table. A program that prints no test summary counts as one test. If
+    /// a program fails without naming a failed test, this counts as one failure.
     fn rows(self, kind: &Kind, success: bool) -> Vec<Row> {
         let mut counts = Counts {
             passed: self.all.passed.saturating_sub(self.properties.passed),

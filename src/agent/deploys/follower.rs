@@ -173,9 +173,8 @@ impl Follower {
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
         // After a failed trial, the host returns to the saved deploy. So a deploy gets no trial if
-        // nothing is saved yet. And a deploy gets a trial only if its ID is higher than that of the
-        // saved deploy. Without this rule, a failed trial could restore a deploy that was rolled
-        // back.
+        // nothing is saved yet. A deploy also needs a higher ID than the saved deploy to get a
+        // trial. Otherwise, a failed trial could restore a saved deploy that was rolled back.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {

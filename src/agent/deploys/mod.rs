@@ -165,9 +165,9 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Reports whether all resources of the running deploy have run. A new deploy has a trial,
-    /// which checks that the host still reaches its cluster. The trial waits for this report, up to
-    /// a time limit.
+    /// Reports whether all resources of the running deploy have run. After a new deploy, the agent
+    /// checks that the host still reaches its cluster. This check (the "trial") first waits for the
+    /// report, up to a time limit.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
@@ -200,8 +200,8 @@ impl DeployFollower {
                 self.rejected = rejected;
             }
             if self.is_undecided {
-                // Notify the follower task even if the value is unchanged, so that it falls back to
-                // the saved deploy.
+                // Notify the follower task even if the value is unchanged. The notification makes
+                // the task fall back to the saved deploy.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

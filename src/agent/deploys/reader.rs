@@ -42,7 +42,8 @@ impl Reader {
     }
 
     /// Fetches a deploy and reads this host's graph file from it. After an error, the caller must
-    /// retry. An invalid deploy returns `Ok`, with the reason in `Prepared::loaded`.
+    /// retry. For an invalid deploy, the function returns `Ok`, with the reason in
+    /// `Prepared::loaded`.
     pub(super) async fn prepare(
         self,
         wanted: Option<RunningDeploy>,

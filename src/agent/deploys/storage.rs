@@ -23,8 +23,8 @@ const FOLDER: &str = "deploy";
 const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
-/// How many abandoned deploys a host remembers. This number equals the number of deploys that the
-/// store keeps. A host abandons a deploy that cuts it off from its cluster.
+/// How many abandoned deploys a host remembers. The store keeps the same number of deploys. A host
+/// abandons a deploy if the deploy cuts the host off from its cluster.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;

@@ -33,7 +33,7 @@ pub(super) async fn passes(
     loop {
         let runs_end = async {
             if activity.wait_for(|now| *now == idle).await.is_err() {
-                // The agent is stopping, so the trial has no result.
+                // The agent is stopping, so this check has no result.
                 std::future::pending().await
             }
         };

@@ -2,8 +2,8 @@
 //!
 //! A directory with `purge` removes everything that the graph does not name. If the state directory
 //! is lost or `--collect` is omitted, the graph may lack the resources of other hosts. The files
-//! collected earlier then look unmanaged. So the purge keeps all files that existed at its first
-//! run, until the host collects exports again.
+//! collected earlier then look unmanaged. So, until the host collects exports again, the purge
+//! keeps all files that existed at its first run.
 
 use std::path::Path;
 

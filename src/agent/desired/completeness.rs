@@ -10,8 +10,9 @@ use crate::exchange::ExportTopic;
 use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
-/// How long a host expects more exports after it has started or loaded a new program. It needs this
-/// time to read its own exports back from the store, and to learn which hosts are authenticated.
+/// How long a host expects more exports after its agent starts, or after a new program is loaded.
+/// The host needs this time to read its own exports back from the store, and to learn which hosts
+/// are authenticated.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// How complete the exports were when the graph was made.
@@ -19,7 +20,7 @@ const SETTLING: Duration = Duration::from_secs(5);
 pub(in crate::agent) struct Completeness {
     /// Topics whose exports have all been read at least once.
     known_once: BTreeSet<ExportTopic>,
-    /// When the program was loaded or the store became available, whichever was later.
+    /// The later of two times: when the program was loaded, and when the store became available.
     pub(in crate::agent) taken: Option<Instant>,
     /// Whether the agent was receiving updates from the store when it last checked the exports.
     is_live: bool,

@@ -27,7 +27,7 @@ pub(super) struct DesiredState {
     /// Collected resources that a restarted agent must remove if they are no longer exported. This
     /// is a copy of the list in the state directory.
     pub(super) pending_removals: Vec<Collected>,
-    /// The state of the store when the exports were read.
+    /// How current this host's view of the store was when the exports were read.
     pub(super) store_state: StoreState,
     /// The digest of the exports.
     pub(super) exports_digest: String,
@@ -58,7 +58,7 @@ impl DesiredState {
         self.completeness.holds_up_a_purge() || gathers
     }
 
-    /// When the exports must be checked again even if none has changed.
+    /// The time at which the exports must be checked again, even if none has changed.
     pub(super) fn next_look(&self, start: Instant) -> Option<Instant> {
         let rules = self.planner.next_look().and_then(|at| start.checked_add(at));
         rules.into_iter().chain(self.completeness.settles_at).min()

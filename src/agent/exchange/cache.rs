@@ -1,6 +1,6 @@
-//! Keeps the collected exports in the state directory. A host that starts without the store uses
-//! these cached exports. The file also holds the store's revision, so that the host can detect an
-//! emptied or replaced store.
+//! Keeps the collected exports in the state directory. A host uses these cached exports if it
+//! cannot reach the store at startup. The file also holds the store's revision, so that the host
+//! can detect an emptied or replaced store.
 //!
 //! Only the agent's user can read the file. Sealed fields stay sealed in it. A damaged file is
 //! ignored.

@@ -1,4 +1,4 @@
-//! Follows the exports of all hosts, and provides the current view.
+//! Follows the exports of all hosts, and provides the current view of these exports.
 //!
 //! The follower watches this host's own records and the presence keys of all hosts. It also watches
 //! the topics (channel and kind) that this host's rules need. It sends the first view after the
@@ -44,7 +44,7 @@ pub(super) struct OwnRecords {
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The follower watches this host's records in these topics. The value is the topic's latest
+    /// The topics in which the follower watches this host's records. Each topic maps to its latest
     /// known revision.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether this host's export records match the summary in its publisher record.
@@ -126,7 +126,7 @@ pub(super) struct Follower {
     interest: Option<Interest>,
     /// Whether all prefixes that the collect rules need have been read at least once.
     started: bool,
-    /// The last version of the store that was trusted.
+    /// The last store version that the follower trusted.
     known: Option<StoreVersion>,
     /// Why the store is not trusted now.
     doubt: Option<String>,
@@ -134,7 +134,7 @@ pub(super) struct Follower {
     /// Hosts that went offline before they finished publishing. The value is the time at which the
     /// follower noticed that the host was offline.
     incomplete: BTreeMap<HostName, Instant>,
-    /// Whether the roster has changed since the last view.
+    /// Whether the roster (the list of live exports) has changed since the last view was sent.
     outdated: bool,
     /// How often the connection to the store was lost.
     losses: u64,
@@ -469,8 +469,8 @@ impl Follower {
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
-            // An untrusted store adds no exports to the view, so it adds no topics either.
-            // Otherwise, a new topic would look complete and empty.
+            // If the store seems replaced or rolled back, the view takes no exports from it. So the
+            // view must take no new topics either: they would look complete and empty.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

@@ -1,5 +1,5 @@
-//! The part of the exchange that the agent's loop uses: the exports to publish, the exports to
-//! follow, and the labels of this host.
+//! The agent loop's side of the exchange of exports between hosts. It holds the exports to publish,
+//! the exports to follow, and the labels of this host.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -113,7 +113,7 @@ impl Exchange {
         self.tasks.exports.has_changed().unwrap_or(false)
     }
 
-    /// Follows the exports that the rules of this program select.
+    /// Watches the store for the exports that this program's collect rules select.
     pub(in crate::agent) fn follow(&self, program: &Program) {
         let interest = Some(Interest::of(&program.collect, self.me.clone()));
         self.tasks.follower.interest.send_if_modified(|before| {
@@ -188,8 +188,8 @@ impl Exchange {
         self.tasks.exports.borrow().doubt.is_some()
     }
 
-    /// Whether the agent has read all topics that the rules need, and has the complete exports of
-    /// each host.
+    /// Whether the agent has read all export topics that the collect rules need, and has the
+    /// complete exports of each host.
     pub(in crate::agent) fn hears_all(&self) -> bool {
         self.hears(&self.tasks.exports.borrow())
     }

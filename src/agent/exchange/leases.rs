@@ -47,7 +47,8 @@ impl Leases {
                     }
                     Err(error) => return Err(error),
                 },
-                // The lease was just written, and the follower has not seen it yet.
+                // The lease was just written, and this host's watch on the store has not reported
+                // it yet.
                 (None, Some((_, at))) if at > Instant::now() => {}
                 (None, _) => {
                     let lease = with_timeout(store.grant(ttl)).await?;

@@ -132,7 +132,7 @@ impl PublishView {
     }
 }
 
-/// Settings that the agent sends to the follower of exports.
+/// Settings that the agent sends to the follower, the task that follows the exports of all hosts.
 #[derive(Clone, Debug)]
 pub struct FollowerSettings {
     /// The exports that this host needs. `None` until the first graph is known.
@@ -141,7 +141,7 @@ pub struct FollowerSettings {
     pub accept: watch::Sender<u64>,
 }
 
-/// The tasks of the exchange. They stop when this is dropped.
+/// The tasks that publish and follow exports. They stop when this value is dropped.
 #[derive(Debug)]
 pub struct ExchangeTasks {
     /// The exports to publish. `None` until the first graph is known, so that nothing is withdrawn

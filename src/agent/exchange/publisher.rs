@@ -45,7 +45,7 @@ const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// If the host is busy for less than this time, its convergence record does not change.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a call to the store. A write that times out may still succeed. In that case,
-/// the follower's watch reports the write to the publisher.
+/// the follower (the task that watches the store) reports the write to the publisher.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct Publisher {
@@ -72,8 +72,8 @@ struct PublisherState {
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
-    /// The revisions of this host's last writes. They show whether the follower has seen these
-    /// writes.
+    /// The revisions of this host's last writes. They show whether the follower (the task that
+    /// watches the store) has seen these writes.
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
@@ -92,9 +92,9 @@ struct PublisherState {
     converged_deploy: Option<u64>,
     /// When exports were last written, or were last waiting to be sealed.
     exported_at: Option<Instant>,
-    /// How often the connection to the store had been lost (`OwnRecords::losses`) when the
-    /// convergence record was last checked. If the count has risen since then, the record must be
-    /// checked again.
+    /// The value of `OwnRecords::losses` at the last check of the convergence record. That field
+    /// counts lost connections to the store. If the count has risen since the check, the record
+    /// must be checked again.
     losses: u64,
     /// When a new convergence record became pending, and when the host became busy.
     pending_since: Option<Instant>,
@@ -120,8 +120,8 @@ impl Publisher {
             return;
         }
         let own = Op::Delete { key: keys::convergence(&self.host) };
-        // Skip the deletion if this agent never wrote a record. The store may be unreachable, and
-        // the request would delay the shutdown.
+        // Skip the deletion if this agent never wrote a convergence record. The store may be
+        // unreachable, and the request would delay the shutdown.
         if state.last_convergence.is_some()
             && let Err(error) =
                 with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
@@ -234,7 +234,7 @@ impl Publisher {
         match standing(&self.me, own.present.as_ref(), &own.own, state.exports_written) {
             PresenceState::Taken { by } => {
                 // The other agent now owns all records and leases of this host. Forget them, so
-                // that this agent does not remove them when it stops.
+                // that this agent does not remove them during its shutdown.
                 (state.lease, state.refresh) = (None, None);
                 (state.last_convergence, state.lifetimes) = (None, Leases::default());
                 self.report((0, 0), vec![name_in_use(&self.host, &by)]);
@@ -575,8 +575,8 @@ impl Publisher {
             let ops = txn.then.clone();
             let committed = with_timeout(self.store.txn(txn)).await?;
             if !committed.applied {
-                // Another process has written to the store. The follower will report what that
-                // process changed.
+                // Another process has written to the store. The follower (the task that watches the
+                // store) will report what that process changed.
                 return Err(StoreError::Unavailable(
                     "another process changed this host's exports at the same time".to_owned(),
                 ));
@@ -633,7 +633,7 @@ impl PublisherState {
         }
     }
 
-    /// Whether this host has made writes that the follower has not seen yet.
+    /// Whether this host has made writes that its watch on the store has not reported yet.
     fn is_ahead_of(&self, own: &OwnRecords) -> bool {
         let lags = |(slot, written): (&ExportTopic, &i64)| {
             own.slots.get(slot).is_some_and(|revision| revision < written)

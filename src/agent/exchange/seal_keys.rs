@@ -1,8 +1,8 @@
-//! Follows the public keys that hosts publish for sealing. Until this host seals an export, it
-//! follows only its own key. If every host followed all keys, each new host would cause an event on
-//! all other hosts.
+//! Follows the public keys that hosts publish for sealing (encrypting) exports. Until this host
+//! seals an export, it follows only its own key. If every host followed all keys, each new host
+//! would cause an event on all other hosts.
 //!
-//! Keys stay known while the store is unavailable.
+//! The agent keeps the last known keys while the store is unavailable.
 
 use std::sync::Arc;
 

@@ -19,8 +19,8 @@ use crate::seal::{PrivateKey, PublicKey};
 use crate::spec::HostSelector;
 use crate::store::Op;
 
-/// The shortest time between two writes of the key. This limit matters if another process keeps
-/// changing the key.
+/// The shortest time between two writes of this host's public key to the store. This limit matters
+/// if another process keeps changing the key.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The hosts for which exports are sealed, with their keys.
@@ -34,7 +34,7 @@ pub(super) struct Sealer {
     seals: watch::Sender<bool>,
     /// The exports that were sealed last, the keys that were used, and the result.
     last: Option<(Vec<WantedExport>, Recipients, Arc<[WantedExport]>)>,
-    /// When the key was last written.
+    /// When this host's public key was last written to the store.
     written_at: Option<Instant>,
 }
 

@@ -1,7 +1,7 @@
 //! Follows the site data in the store: labels, decommissioned hosts, and the policy.
 //!
-//! The first report is sent once all data has been read, from the store or from the cache file. The
-//! last data is kept while the store is unavailable.
+//! This module first reports the data once it has read all of it, from the store or from the cache
+//! file. While the store is unavailable, the module keeps the last known data.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(crate) fn start(
     let mut hosts = follow(Arc::clone(store), &hosts_at);
     let mut policies = follow(Arc::clone(store), &policy_at);
     let mut asked = cluster.is_some().then(|| follow(Arc::clone(store), &users::key()));
-    // A standalone agent's store starts empty, so that agent uses no cache file.
+    // A standalone agent uses no cache file, because its store starts empty.
     let file = store.leases_expire().then(|| state_dir.join(FILE));
     tokio::spawn(async move {
         let mut known = read_file(file.as_deref()).await;

@@ -296,7 +296,7 @@ async fn quick_restart_writes_nothing() {
     let one = site.start("h1", &[published("a", "1")]);
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1"]).await;
-    // Both hosts publish their keys after the start.
+    // Give both hosts time to publish their public keys.
     sleep(Duration::from_secs(1)).await;
     one.stop(false).await;
     sleep(Duration::from_secs(30)).await;
@@ -567,7 +567,7 @@ async fn convergence_record_stays_until_its_host_withdraws() {
     one.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", true)));
     two.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", false)));
     wait_for_records(&[("h1", true), ("h2", false)]).await;
-    // This host follows deploys, so its record must stay while it is offline.
+    // h2 follows deploys, so its convergence record must stay in the store while h2 is offline.
     let follows = DeployStatus { follows: true, ..Default::default() };
     let record = ConvergenceRecord::new(1, "e", true).with_deploy(follows);
     two.convergence.send_replace(Some(record));
@@ -590,7 +590,7 @@ async fn changing_convergence_is_written_at_most_twice_a_second() {
         one.convergence.send_replace(Some(ConvergenceRecord::new(round, "e", round % 2 == 0)));
         sleep(Duration::from_millis(50)).await;
     }
-    // The last record must arrive.
+    // The last convergence record must reach the store.
     site.wait_for_records(|records| records.values().any(|one| one.generation == 99)).await;
     let key = keys::convergence(&host("h1"));
     let tried = site.store.tried.lock().unwrap();

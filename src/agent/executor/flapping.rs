@@ -78,13 +78,13 @@ impl Flapping {
         delay_after(one.soon)
     }
 
-    /// Records the result of a run. Returns the number of repairs if the caller has to report the
-    /// conflict.
+    /// Records the result of a run. If the caller now has to report a conflict, this returns the
+    /// number of repairs.
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // This run changed nothing, but do not forget the conflict. The previous run's own
-            // change may have triggered this run.
+            // Keep the record of the conflict, although this run changed nothing. This run may have
+            // been triggered by the change that the previous run made.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

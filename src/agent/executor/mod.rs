@@ -37,7 +37,7 @@ use crate::store::follow::FollowEvent;
 use crate::store::{Change, Store};
 
 /// The batch size for handling path events and for setting watches. Batches keep the cost per path
-/// small. After each batch of events, the loop checks its other sources.
+/// small. After each batch of events, the agent's loop checks its other event sources.
 const BATCH: usize = 256;
 
 /// The running graph, its engine, and everything that its resources need.
@@ -75,7 +75,7 @@ pub(super) struct RunningGraph {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     pub(super) start: Instant,
-    /// The start in Unix time.
+    /// The agent's start time, in Unix time.
     pub(super) start_unix: Duration,
 }
 
@@ -101,7 +101,7 @@ pub(super) struct RunSurroundings {
     pub(super) state_dir: Arc<Path>,
     /// The store. It rejects writes if this host is decommissioned.
     pub(super) store: Arc<dyn Store>,
-    /// The graph includes everything that this host collects from others.
+    /// Whether the graph includes everything that this host collects from other hosts.
     pub(super) is_graph_whole: bool,
     /// Whether a directory with `purge` may treat every path that is not in the graph as unmanaged.
     pub(super) is_graph_sure: bool,
@@ -368,9 +368,9 @@ impl Executor {
         }
     }
 
-    /// Handles a file that another program is writing or has truncated. Only a resource that
-    /// manages the content is checked now. A resource that only reads the file waits until the
-    /// writer has finished.
+    /// Handles a file that another program is writing or has truncated. The resource that watches
+    /// the file is checked immediately only if it manages the file's content. A resource that only
+    /// reads the file waits until the writer has finished.
     async fn written(&mut self, watch: u64) {
         const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
         let Some(vertex) = self.watches.managing(watch).cloned() else { return };
@@ -465,7 +465,7 @@ impl Executor {
                 self.runs.late.extend(late.map(|limit| (run, limit)));
                 return self.cancel(run);
             }
-            // If the time overflows the clock, set no timer.
+            // If the wake-up time is too far ahead for the clock to represent, set no timer.
             Command::WakeAt(at) => {
                 self.engine_says.wake_at = self.clock.start.checked_add(at.0);
             }

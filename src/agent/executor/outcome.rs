@@ -11,7 +11,7 @@ use crate::ident::ResourceId;
 use crate::kind::{self, Outcome, Withheld};
 use crate::spec::Fields;
 
-/// The words that end the description of a step, such as `content written`.
+/// The verbs that can end the description of a step, such as `written` in `content written`.
 const STEP_VERBS: [&str; 11] = [
     "added",
     "changed",
@@ -84,8 +84,8 @@ impl Executor {
         tracing::warn!("{id} had to be corrected {times} times in a row: {rival}");
     }
 
-    /// Returns a hint about the likely cause of a conflict. There is no hint if the desired state
-    /// also depends on other input, such as received values.
+    /// Returns a hint about what probably keeps changing the resource's object. There is no hint if
+    /// the desired state also depends on other input, such as values from `recv`.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)

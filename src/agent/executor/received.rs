@@ -9,7 +9,7 @@ use crate::ident::ResourceId;
 use crate::kind::{self, FieldError, Resource, Withheld};
 use crate::spec::{Fields, Value};
 
-/// A resource that was built with received values.
+/// A resource whose fields were filled in through `recv`.
 struct Built {
     received: Fields,
     result: Result<Arc<dyn Resource>, String>,
@@ -27,8 +27,8 @@ pub(crate) struct ReceivedValues {
 pub(crate) struct ResourceForRun {
     /// The resource, or why the kind rejects the received values.
     pub(crate) result: Result<Arc<dyn Resource>, String>,
-    /// Whether the received values changed what the resource watches. If so, the watches must be
-    /// set again.
+    /// Whether the resource watches something else because of the received values. If so, the
+    /// watches must be set again.
     pub(crate) rearm: bool,
 }
 
@@ -50,8 +50,9 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // Find the resource's current watches, to compare them with the new ones. If the previous
-        // values were rejected, the current watches are unknown and will be set again.
+        // Find the resource's current watches, to compare them with the new ones. If the kind
+        // rejected the previously received values, the current watches are unknown, so the watches
+        // will be set again.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();

@@ -11,8 +11,8 @@ use crate::engine::{self, Event, RunId, VertexId};
 use crate::kind::Outcome;
 use crate::spec::Fields;
 
-/// How many runs are handed to the threads in advance. This number keeps all threads busy until the
-/// loop hands over more runs.
+/// How many runs are handed to the threads in advance. These runs keep all threads busy until the
+/// agent's main loop hands over more.
 pub(crate) const READY: usize = 256;
 
 /// A run that the engine has requested.

@@ -73,7 +73,8 @@ impl Runs {
         }
     }
 
-    /// Allows a pool thread to poll the agent's loop after the thread has finished some runs.
+    /// Registers the agent's loop with the pool. A pool thread that has finished some runs can then
+    /// poll the loop.
     pub(crate) fn set_loop(&self, turn: Weak<dyn LoopPoll>) {
         self.pool.set_loop(turn);
     }

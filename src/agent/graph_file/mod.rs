@@ -28,8 +28,8 @@ pub(super) struct GraphFile {
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// The digest of the exports that were used in the failed compilation. Set only if the newest
-    /// version of the file does not compile.
+    /// Set only if the newest version of the file does not compile. Holds the digest of the exports
+    /// that the failed compilation used.
     pub(super) refused_with: Option<String>,
     /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,

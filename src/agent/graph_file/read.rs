@@ -199,7 +199,7 @@ pub(crate) fn load_again(
         return Ok(FileChange::Edited(edit, text));
     }
     let (source, warnings) = parse(path, text)?;
-    // Without the previous text, compare the programs.
+    // If the previous text was not kept, compare the parsed programs instead.
     let is_same = before.text.is_empty() && source.program == before.program;
     Ok(if is_same { FileChange::Same } else { FileChange::Whole(source, warnings) })
 }

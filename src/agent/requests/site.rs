@@ -33,8 +33,8 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// How many bytes of large exports a listing may include in total. A client reads at most 64 MiB of
-/// an answer.
+/// The maximum total size of the large exports in one listing, in bytes. A client reads at most 64
+/// MiB of an answer.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.

@@ -116,7 +116,7 @@ pub struct Socket {
     path: PathBuf,
     /// Requests for the agent's loop.
     pub requests: mpsc::Receiver<Request>,
-    /// Sends requests that do not come through the socket.
+    /// Sends requests to the agent's loop directly, without going through the socket.
     pub sender: mpsc::Sender<Request>,
     task: AbortHandle,
 }

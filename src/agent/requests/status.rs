@@ -25,7 +25,7 @@ use crate::kind::Outcome;
 use crate::{picture, planner};
 
 /// The time limit for reading all exports. After a timeout, the answer contains only the exports
-/// that this host already follows.
+/// that this host already knows.
 const READ: Duration = Duration::from_secs(3);
 
 /// Answers a request. If the answer needs all exports in the store, a separate task reads them and
@@ -122,7 +122,8 @@ impl Agent {
             // are not evaluated again.
             "judged": self.desired.planner.judged(),
             "messages": messages,
-            // Covers the exchange with other hosts only. Each resource has a state of its own.
+            // `health` covers only the exchange of exports with other hosts. Each resource has a
+            // state of its own.
             "health": if degraded { "degraded" } else { "ok" },
             "held": held,
             "store": {
@@ -138,7 +139,8 @@ impl Agent {
             && let Some(object) = status.as_object_mut()
         {
             object.extend(own);
-            // Use this host's current record, since the stored record may be from before a restart.
+            // Use this host's current convergence record, since the stored one may be from before a
+            // restart.
             let mut heard = self.exchange.heard.borrow().clone();
             heard.extend(
                 self.exchange
@@ -153,7 +155,8 @@ impl Agent {
             let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
             object.insert("cluster_converged".into(), json!(live && missing.is_empty()));
             object.insert("cluster_missing".into(), json!(missing));
-            // The deploy of each host that follows deploys; 0 if no deploy targets the host.
+            // For each host that follows deploys, the number of its deploy. The number is 0 if no
+            // deploy targets the host.
             let follows = heard.iter().filter_map(|(host, said)| {
                 let deploy = said.deploy.as_ref().filter(|deploy| deploy.follows)?;
                 Some((host.to_string(), deploy.id.unwrap_or_default()))

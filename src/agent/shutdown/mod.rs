@@ -14,8 +14,8 @@ use super::{EXIT_DONE, EXIT_TIME};
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
 
-/// How long runs may take to end once `--max-runtime` is over. The wait is limited, because a run
-/// that hangs on a dead disk ignores its cancellation.
+/// How long the agent waits for cancelled resource runs to end after `--max-runtime` is over. The
+/// wait is limited, because a run that hangs on a dead disk ignores its cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The state of the shutdown. When a method advances the shutdown, it returns an event for the
@@ -48,7 +48,7 @@ struct LeavesOn {
 pub(super) enum TimeLimit {
     /// `--max-runtime`.
     MaxRuntime,
-    /// The time limit for cancelled runs to end.
+    /// The time limit within which cancelled resource runs must end.
     Runs,
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum ShutdownStage {
         /// Whether the host leaves the cluster.
         leave: bool,
     },
-    /// The agent cancels the current runs and skips the waits of a clean shutdown.
+    /// The agent cancels the current runs. It does not wait where a clean shutdown would.
     Hurrying {
         /// The exit code for the second signal.
         code: u8,

@@ -52,7 +52,7 @@ mod tests {
     #[tokio::test]
     async fn third_signal_ends_an_agent_that_hangs() {
         let signals = Signals::new().unwrap();
-        // Signals are sent one at a time, since simultaneous ones count as one.
+        // Send each signal separately, because simultaneous signals count as one.
         let mut echo = Signals::new().unwrap();
         let listening = tokio::spawn(killed(signals));
         for _ in 0..2 {

@@ -24,16 +24,17 @@ use crate::kind::process::{Ended, Line, Running, Tail};
 /// The shortest time between two events of one command.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The first pause before a command is restarted. The pause doubles each time the command fails
-/// within [`PAUSE_MAX`] of its start, or succeeds within [`PAUSE_MIN`].
+/// The first pause before a command is restarted. The pause doubles each time the command ends too
+/// soon after its start. Too soon means within [`PAUSE_MAX`] for a failure, and within
+/// [`PAUSE_MIN`] for a success.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// If a restarted command prints nothing, it must run for this long before its error is cleared. If
-/// the pause before the restart was longer than this time, the command must run for as long as that
-/// pause. A command that fails repeatedly therefore keeps its error.
+/// How long a restarted command must run before its error is cleared, if the command prints
+/// nothing. If the pause before the restart was longer, the length of the pause applies instead. A
+/// command that fails repeatedly therefore keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a

@@ -155,8 +155,8 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// The announced renames for which the first inotify event has arrived. Maps the cookie of that
-    /// event to the watch ID.
+    /// The renames that runs have announced and whose first inotify event has arrived. Maps the
+    /// cookie of that event to the watch ID.
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -347,8 +347,8 @@ impl FileWatcher {
     }
 
     /// Records a write to a file that is still open. This applies only to files that are watched
-    /// individually. For a watch on a whole directory, a file is reported only when it is closed.
-    /// Otherwise, a log that stays open for days would keep causing events.
+    /// individually. A watch on a whole directory reports a file only when the file is closed. If
+    /// it reported each write, a log that stays open for days would keep causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {

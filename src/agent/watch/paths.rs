@@ -84,7 +84,7 @@ struct Dir {
     requests: usize,
     /// How many recursive watches have found this directory below their own path.
     found: usize,
-    /// For each file name in this directory, the watch IDs that receive its events.
+    /// For each file name in this directory, the watch IDs that receive the events of that file.
     names: HashMap<Box<OsStr>, IdSet>,
     /// The watch IDs that receive the events of all entries in this directory.
     all: BTreeSet<u64>,
@@ -426,7 +426,7 @@ impl PathRegistry {
         }
     }
 
-    /// The path of this ID.
+    /// The path that this watch ID has requested, and its scope.
     pub(super) fn wanted(&self, id: u64) -> Option<(&Path, Scope)> {
         self.wants.get(&id).map(|want| (&*want.path, want.scope))
     }

@@ -1,4 +1,4 @@
-//! Polls paths for which the kernel has no watch left.
+//! Polls the paths that cannot be watched because the kernel has run out of inotify watches.
 //!
 //! Symbolic links are not followed, and the number of entries per path is limited.
 

@@ -22,8 +22,8 @@ const EVENT_MAX: usize = 16 + 256;
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The length of the first pause between reads. During this pause, the agent's own runs can rename
-/// several files without waking the agent for each rename.
+/// The length of the first pause between reads. During this pause, running resources can rename
+/// several files without waking the reader for each rename.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The longest pause between reads. It is reached when, for example, a process keeps writing to an
@@ -138,7 +138,7 @@ async fn read(inotify: &mut AsyncFd<Inotify>, buffer: &mut [u8]) -> io::Result<V
         match read {
             Ok(Err(error)) if error.kind() == ErrorKind::Interrupted => {}
             Ok(Ok(events)) => {
-                // The buffer had room for more, so the queue is empty.
+                // The buffer had room for more events, so the kernel's queue is now empty.
                 if (events.len() + 1) * EVENT_MAX <= buffer.len() {
                     ready.clear_ready();
                 }

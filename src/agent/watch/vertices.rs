@@ -27,14 +27,14 @@ const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
 struct VertexWatches {
     /// A counter that changes each time the vertex's watches are replaced.
     epoch: u64,
-    /// The ID of the first path.
+    /// The watch ID of the vertex's first path.
     first: Option<NonZero<u64>>,
     more: Option<Box<OtherWatches>>,
 }
 
 #[derive(Default)]
 struct OtherWatches {
-    /// The IDs of all paths but the first.
+    /// The watch IDs of all paths but the first.
     paths: Vec<u64>,
     commands: Vec<u64>,
     /// The commands that have not yet reported a successful or failed start.
@@ -49,7 +49,7 @@ impl VertexWatches {
         self.more.get_or_insert_default()
     }
 
-    /// Adds the ID of a path. IDs are never zero.
+    /// Adds the watch ID of a path. IDs are never zero.
     fn add_path(&mut self, id: u64) {
         match self.first {
             None => self.first = NonZero::new(id),
@@ -89,7 +89,7 @@ pub(crate) struct Watches {
     file_watcher: FileWatcherHandle,
     commands: Commands,
     next: u64,
-    /// The vertex of each path and command, by ID.
+    /// The vertex that each watched path or command belongs to, by watch ID.
     paths: HashMap<u64, VertexId>,
     keys: BTreeMap<String, BTreeSet<VertexId>>,
     ticks: BinaryHeap<Reverse<Tick>>,
@@ -97,12 +97,12 @@ pub(crate) struct Watches {
     stale: usize,
     /// The errors of each vertex, by ID of the watch.
     errors: HashMap<VertexId, BTreeMap<u64, String>>,
-    /// The paths of each vertex that are polled instead of watched.
+    /// For each vertex, the paths that are polled instead of watched.
     polled: HashMap<VertexId, BTreeSet<u64>>,
     vertex_watches: HashMap<VertexId, VertexWatches>,
     /// The graph file and the `--collect` file, with the paths that their symbolic links lead to.
     sources: Vec<(Arc<Path>, Vec<PathBuf>)>,
-    /// For each source file that is not watched: the error, and when it is checked next.
+    /// For each source file that is not watched: the error, and when the file is checked next.
     unwatched: BTreeMap<u64, (String, Instant)>,
 }
 
@@ -209,7 +209,8 @@ impl Watches {
                     let id = self.new_id(&vertex);
                     vertex_watches.more().commands.push(id);
                     vertex_watches.more().starting.insert(id);
-                    // Looking up the command's user can take long, so the result comes later.
+                    // Looking up the command's user can be slow, so the vertex gets its result
+                    // later.
                     self.commands.add(id, line);
                 } else if let Some((path, scope)) =
                     self.add_other(&vertex, watch, &mut vertex_watches, now)

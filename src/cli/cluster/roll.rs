@@ -104,7 +104,7 @@ fn restart_each(
     let mut since = Instant::now();
     let mut printed = String::new();
     loop {
-        // Keep waiting after an error, because the local agent also restarts.
+        // Keep waiting if the request fails. It goes to this host's agent, which is restarted too.
         let next = match request_report(folder) {
             Err(_) => NextRestart::Wait("the agent of this host has not restarted yet".into()),
             Ok(report) => {
@@ -127,7 +127,7 @@ fn restart_each(
                 (since, well_since) = (Instant::now(), None);
                 continue;
             }
-            // The host has received the request and has not stopped yet.
+            // The host has received the restart request and has not stopped yet.
             NextRestart::Restart(host) => format!("{host} has not stopped yet"),
             NextRestart::Wait(why) => why,
         };

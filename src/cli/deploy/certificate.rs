@@ -12,8 +12,8 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;
 use crate::state_file::{Survives, write};
 
-/// The directory of the certificates, next to this user's state directories. The name is not a
-/// valid host name, so it cannot clash with a state directory.
+/// The directory of the certificates, next to this user's state directories. State directories are
+/// named after hosts. This name is not a valid host name, so it cannot clash with them.
 const FOLDER: &str = ".deployer";
 const AUTHORITY: &str = "authority.crt";
 const CERTIFICATE: &str = "deployer.crt";

@@ -15,8 +15,8 @@ use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    // Choose the deploys to undo before taking the lock. In the opposite order, two simultaneous
-    // rollbacks would each undo a different deploy.
+    // Choose the deploys to undo before taking the lock. If the lock were taken first, two
+    // simultaneous rollbacks would each undo a different deploy.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;

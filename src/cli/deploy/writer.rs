@@ -1,4 +1,4 @@
-//! Writes deploys to the store, one command at a time.
+//! Writes deploys to the store. Only one `quorate deploy` command can write at a time.
 //!
 //! A small deploy is one transaction and needs no lock. A command that needs several transactions
 //! takes the deploy lock, which is a key with a lease. Each transaction checks that the command
@@ -230,8 +230,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// Returns the keys that can be deleted. Each key belongs either to an old deploy that no known
-/// host needs, or to an upload without a deploy.
+/// Returns the keys that can be deleted. Some keys belong to old deploys that no known host needs.
+/// The others hold uploaded data that is not part of any deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;

@@ -100,7 +100,8 @@ fn differences(wanted: &[WantedExport], own: &Listing) -> Vec<Difference> {
         if !what.is_empty() {
             say('~', at, what.join(", "));
         } else if !seal.is_empty() {
-            // Sealed fields are not compared, because only the agent has the key for them.
+            // Sealed (encrypted) fields are not compared, because only the agent has the key for
+            // them.
             let fields: Vec<&str> = seal.iter().map(String::as_str).collect();
             let (fields, words) = (fields.join(", "), sealed_to(row.to.len()));
             say('?', at, format!("{fields} {words}, not compared"));

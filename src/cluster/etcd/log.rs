@@ -1,5 +1,6 @@
 //! Classifies etcd's log lines, to find out why etcd has exited. The exit code does not show the
-//! cause. It is 0 after a removal from the cluster, and 1 after nearly every other failure.
+//! cause. The code is 0 after the member was removed from the cluster, and 1 after nearly every
+//! other failure.
 
 use serde::Deserialize;
 
@@ -18,7 +19,7 @@ pub enum Class {
     Port,
     /// Another process has locked the data directory.
     Locked,
-    /// A member of another cluster answers at one of our addresses.
+    /// A member of another cluster answers at one of this cluster's addresses.
     Foreign,
     /// The data are damaged.
     Disk,
@@ -38,7 +39,8 @@ const PHRASES: &[(&str, Class)] = &[
     ("error validating peerurls", Class::StaleList),
     ("the member has been permanently removed", Class::Removed),
     ("data-dir used by this member must be removed", Class::Removed),
-    // etcd 3.4 panics with this text if it gets a request during its removal.
+    // etcd 3.4 panics with this text if it gets a request while its member is being removed from
+    // the cluster.
     ("failed to find local id in cluster members", Class::Removed),
     ("is out of range [lastindex", Class::Amnesia),
     ("incompatible with current running cluster", Class::Version),

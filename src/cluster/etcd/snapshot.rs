@@ -107,9 +107,9 @@ pub fn due_in(names: &[String], now: u64) -> u64 {
 /// of voters. The voters take turns. Otherwise they could all be busy, or all run out of disk
 /// space, at the same time.
 ///
-/// `age` is how many seconds the agent has run. The delay is computed from `age` if there is no
-/// snapshot yet. Snapshots with a date in the future are ignored. Otherwise a temporarily wrong
-/// clock would stop the schedule.
+/// `age` is how many seconds the agent has run. If there is no snapshot yet, the result is computed
+/// from `age`. Snapshots with a date in the future are ignored. Otherwise a temporarily wrong clock
+/// would stop the schedule.
 pub fn next_in(names: &[String], now: u64, age: u64, (rank, voters): (usize, usize)) -> u64 {
     let (rank, voters) = (rank as u64, (voters as u64).max(1));
     let newest = names.iter().filter_map(|name| Some(parse(name)?.0)).filter(|at| *at <= now).max();
@@ -147,8 +147,8 @@ impl Check {
 
     /// Whether the snapshot is complete and its hash correct.
     pub fn whole(self) -> bool {
-        // The database's size is a multiple of 512 bytes, and the hash follows the database. So a
-        // file of any other size is incomplete.
+        // The database's size is a multiple of 512 bytes, and the hash follows the database. A file
+        // is therefore incomplete unless its size is such a multiple plus the size of the hash.
         self.bytes % 512 == HASH as u64 && self.hash.finalize().as_slice() == self.tail
     }
 }

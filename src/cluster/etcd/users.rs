@@ -72,9 +72,9 @@ impl Right {
         Right { write: true, key, end: String::new() }
     }
 
-    /// A right for all keys below `key`, which ends in a slash.
+    /// A right for all keys with the prefix `key`. The prefix ends in a slash.
     fn below(write: bool, key: String) -> Self {
-        // `0` is the character after the slash.
+        // In ASCII, `0` is the next character after `/`.
         let end = key.strip_suffix('/').map(|start| format!("{start}0")).unwrap_or_default();
         Right { write, key, end }
     }

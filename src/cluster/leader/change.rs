@@ -80,7 +80,7 @@ pub fn next(
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
     // A ticket's number is the store revision at which the controller read the cluster. The
-    // promotion's ticket already has that number, so this ticket gets the number plus one. Later
+    // promotion's ticket already has that number, so this ticket gets the next number. Later
     // tickets get higher numbers, because the promotion raises the revision by at least two.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
@@ -167,7 +167,7 @@ fn noted(seen: &Topology, host: &str) -> Option<MemberRecord> {
     key_of(host, seen.agent(host)?)
 }
 
-/// Creates the entry for the history.
+/// Creates the history entry for a closed ticket.
 pub fn ended(ticket: &ChangeRecord, outcome: &str, now_seconds: u64) -> HistoryRecord {
     HistoryRecord { change: ticket.clone(), outcome: outcome.into(), ended: now_seconds }
 }

@@ -25,7 +25,7 @@ pub enum Excluded {
 }
 
 impl Excluded {
-    /// Describes the reason for people.
+    /// Returns the reason as human-readable text.
     pub fn why(self) -> &'static str {
         match self {
             Excluded::Decommissioned => "was decommissioned",

@@ -11,15 +11,15 @@ use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
 /// The record at [`crate::cluster::records::keys::decision`]. The controller writes this record
-/// only while no membership change is due. It skips the write if the content is the same as in its
-/// own last write.
+/// only while no membership change is due. It skips the write if it would only repeat what it wrote
+/// last time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The format version ([`crate::cluster::records::keys::VERSION`]).
     pub v: u32,
     /// The host of the controller.
     pub by: String,
-    /// The raft term in which the controller's etcd leads.
+    /// The raft term in which the controller's etcd member is the leader.
     pub term: u64,
     /// Seconds since 1970, for display only.
     pub at: u64,
@@ -81,7 +81,7 @@ impl Explanation {
         self.seen.learners.iter().all(|one| one.ready)
     }
 
-    /// Whether the controller has seen this host: as a member, or as a spare.
+    /// Whether the controller has seen `host`, either as a member or as a spare.
     pub fn knows(&self, host: &str) -> bool {
         let DecisionInput { voters, learners, spares, .. } = &self.seen;
         let members = voters.iter().map(|one| &one.host).chain(learners.iter().map(|l| &l.host));

@@ -1,5 +1,5 @@
-//! Predicts the next changes from the present state. Assumes that all hosts obey the controller's
-//! decisions and that nothing fails.
+//! Predicts the next membership changes, based on the cluster's present state. Assumes that all
+//! hosts obey the controller's decisions and that nothing fails.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ const STEPS: usize = 64;
 /// A plan, with the numbers of voters before and after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The steps in their order, for people.
+    /// The steps in order, as human-readable text.
     pub steps: Vec<String>,
     /// The number of voters now.
     pub from: usize,
@@ -80,8 +80,8 @@ fn obey(now: &mut DecisionInput, action: Action, fresh: u64) {
         Action::Promote { id } => *now = now.promoted(id),
         Action::Remove { id, .. } => {
             let gone = now.voters.iter().find(|one| one.id == id);
-            // A removed voter that is healthy becomes a spare again. It is the last in line for a
-            // vote.
+            // A removed voter that is healthy becomes a spare again. It is the last in line to
+            // become a voter.
             let spare = gone.filter(|one| one.up && !one.leaving);
             let spare = spare.map(|one| SpareHost {
                 since: u64::MAX,

@@ -14,7 +14,7 @@ const WARN_PERCENT: u64 = 80;
 /// percentage of the quota.
 const ROOM_PERCENT: u64 = 97;
 /// The minimum number of bytes that a defragmentation must free. Smaller gains are not worth it,
-/// because a member does not answer while it is defragmented.
+/// because a member does not answer during defragmentation.
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
@@ -361,8 +361,8 @@ mod tests {
     fn defragmentation_needs_tolerance_and_enough_free_space() {
         for (members, tolerance) in [
             ([usage(1, 300, 100), usage(2, 300, 100)], 0),
-            // The unused space is too small: in bytes in the first case, and as a proportion in the
-            // second.
+            // The next two cases have too little unused space. In the first, it is too few bytes.
+            // In the second, it is too small a share of the database.
             ([usage(1, 128, 1), usage(2, 128, 1)], 1),
             ([usage(1, 1_000, 500), usage(2, 1_000, 600)], 1),
         ] {

@@ -158,7 +158,8 @@ pub fn release(fence: LeaderClaim) -> Txn {
     Txn { when: vec![fence.holds()], then: vec![Op::Delete { key: keys::controller() }] }
 }
 
-/// Opens a ticket for a change, if none is open.
+/// Opens a ticket, which is the record of a membership change in progress. The write succeeds only
+/// if no other ticket is open.
 pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
     Txn {
         when: vec![fence.holds(), Compare::Missing(keys::change())],
@@ -177,7 +178,7 @@ pub struct Closing {
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so its earlier failures no longer count.
     pub absolved: bool,
-    /// The ticket of the next change.
+    /// The ticket (the record in the store) that opens the next membership change.
     pub next: Option<ChangeRecord>,
 }
 

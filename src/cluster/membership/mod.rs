@@ -20,7 +20,7 @@ mod tests;
 
 pub use machine::Membership;
 
-/// The health of our own etcd.
+/// The health of this host's etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
     /// etcd has the expected cluster ID and member ID.
@@ -34,7 +34,7 @@ pub struct Health {
 /// A nomination: the controller's message that it has added this host as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nomination {
-    /// The number of the change that added the member.
+    /// The sequence number of the membership change that added the member.
     pub seq: i64,
     /// The member's id.
     pub member: u64,
@@ -48,7 +48,7 @@ pub enum Event {
     Begin {
         /// The selected first step.
         start: Start,
-        /// The phase in the state directory.
+        /// The membership phase that is stored in the state directory.
         phase: Phase,
         /// The member ID in the state directory.
         member: Option<u64>,
@@ -69,7 +69,7 @@ pub enum Event {
     Claim,
     /// The current nomination of this host.
     Order(Option<Nomination>),
-    /// The result of a probe of our etcd.
+    /// The result of a probe of this host's etcd.
     Look {
         /// etcd's answer, if there was one.
         health: Option<Health>,
@@ -116,11 +116,11 @@ pub enum Wording {
 pub enum Follows {
     /// The cluster is created again with new data.
     CreateAgain,
-    /// The host asks the other members for another attempt.
+    /// The host asks to join the cluster again.
     AskAgain,
     /// The host offers to join again.
     Volunteer,
-    /// The host abandons its member and requests the member's removal.
+    /// The host abandons its etcd member and asks the cluster to remove that member.
     GiveUp,
 }
 
@@ -133,7 +133,7 @@ pub enum Command {
     Tell(Wording, Follows),
     /// Send KILL to etcd. Its exit arrives as an event.
     Kill,
-    /// Add our own etcd to the endpoints of the store.
+    /// Add this host's etcd to the endpoints of the store.
     UseOwn,
     /// Contact all known hosts until a member answers. Then check that the member belongs to this
     /// host's cluster.
@@ -143,20 +143,21 @@ pub enum Command {
         /// When the host made its first offer. The controller prefers the host that has waited
         /// longest.
         since: Duration,
-        /// How many seconds the host asks to wait before it is nominated.
+        /// The host asks not to be nominated for this many seconds.
         not_before: u64,
     },
-    /// Archive old data, generate the cluster's UUID and `--initial-cluster-token`, and store the
-    /// phase `bootstrapping`.
+    /// Prepare to create a cluster. Archive old data, generate the cluster's UUID and its
+    /// `--initial-cluster-token`, and store the phase `bootstrapping`.
     Found,
-    /// Archive old data, and store the nomination and the phase `joining`.
+    /// Prepare to join the cluster. Archive old data, then store the nomination and the phase
+    /// `joining`.
     Follow,
     /// If this host's URLs in the member list are outdated, ask another voter to correct them.
     Readdress,
     /// Start etcd.
     Spawn(Mode),
-    /// Store the IDs of our etcd and the phase `member`. If this host creates the cluster, write
-    /// the cluster's records first.
+    /// Store the cluster ID and member ID of this host's etcd, and set the phase to `member`. If
+    /// this host creates the cluster, write the cluster's records first.
     Accept {
         /// How etcd was started.
         mode: Mode,
@@ -165,11 +166,11 @@ pub enum Command {
     },
     /// Correct this host's URLs in the member list, through this host's own etcd.
     Correct,
-    /// Archive etcd's data, but keep `identity.json` as it is. The value is the reason, for the
-    /// archive's name.
+    /// Archive etcd's data, but keep `identity.json` as it is. The string gives the reason and goes
+    /// into the archive's name.
     Clear(&'static str),
-    /// Archive etcd's data, and delete the membership from `identity.json`. The value is the
-    /// reason, for the archive's name.
+    /// Archive etcd's data, and delete the membership from `identity.json`. The string gives the
+    /// reason and goes into the archive's name.
     Archive(&'static str),
     /// Request the removal of this host's old member, giving this reason. Retry until the store
     /// accepts the request.

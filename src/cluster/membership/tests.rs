@@ -59,7 +59,7 @@ fn volunteer() -> Membership {
     one
 }
 
-/// A host whose etcd has run since second 0 and has not reported a leader yet.
+/// A host whose etcd has been running since second 0. The etcd has not reported a leader yet.
 fn starting(phase: Phase) -> Membership {
     let founds = phase == Phase::Bootstrapping;
     let (mut one, said) = begun(if founds { Start::FoundAgain } else { Start::Spawn }, phase);
@@ -209,7 +209,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // A host that is not a member yet learns of its removal from the deletion of its nomination.
+    // If a host is not a member yet, the deletion of its nomination shows the host that it was
+    // removed.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -328,8 +329,8 @@ fn each_etcd_exit_has_its_commands() {
             assert_eq!(now - ended, seconds(60), "{class:?}: time for a repair");
         }
     }
-    // The data stay until the removal request is written. Meanwhile the status says why the write
-    // fails.
+    // The host keeps its etcd data until it has written the request to remove its member. Meanwhile
+    // the status says why the write fails.
     let mut one = voter();
     tell(&mut one, 1, &[ended(Cause::Logged(Class::Disk))]);
     assert_eq!(one.step(seconds(2), Event::Silent), [Say(Role::Blocked, Heard)]);
@@ -347,7 +348,7 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
     // After the first failed join, the host asked for the removal of its member. The request got no
-    // answer, so that failure is not counted.
+    // answer, so that failed join is not counted.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

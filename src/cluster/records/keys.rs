@@ -150,7 +150,7 @@ pub fn write<T: Serialize>(record: &T) -> Vec<u8> {
     serde_json::to_vec(record).unwrap_or_default()
 }
 
-/// Parses a value. Returns `None` if it is not one of our records.
+/// Parses a value. Returns `None` if the value is not a record that this quorate version can read.
 pub fn read<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     serde_json::from_slice(value).ok()
 }
@@ -184,7 +184,7 @@ pub struct SizeRecord {
     /// The minimum number of voters that must remain after a change.
     #[serde(default = "one")]
     pub floor: u16,
-    /// An even number of voters is allowed as well.
+    /// Whether an even number of voters is allowed.
     #[serde(default)]
     pub allow_even: bool,
     /// The host on which a person changed the size.
@@ -253,7 +253,7 @@ pub struct VolunteerRecord {
     pub client: Vec<String>,
     /// When the host first made its offer, in seconds since 1970; used only to sort spares.
     pub since: u64,
-    /// The delay that the host requests before its nomination, in seconds.
+    /// How many seconds the host wants the controller to wait before nominating it.
     #[serde(default)]
     pub not_before: u64,
     /// The version of the host's etcd program.
@@ -289,7 +289,8 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Returns the change as human-readable text. The host's name follows this text.
+    /// Returns the change as human-readable text. In a message, the host's name comes after this
+    /// text.
     pub fn doing(self) -> &'static str {
         match self {
             ChangeKind::Add => "adding",

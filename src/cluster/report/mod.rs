@@ -38,7 +38,7 @@ pub struct Report {
     pub cluster: Option<Cluster>,
 }
 
-/// The cluster in a report.
+/// The part of a report that describes the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// The UUID of the cluster.
@@ -102,7 +102,7 @@ pub struct AgentReport {
     pub etcd: Option<String>,
 }
 
-/// The member of a host.
+/// The etcd member that a host runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
     /// The etcd member ID, as 16 hex digits.
@@ -300,7 +300,7 @@ fn blank(name: &str, records: &Records) -> HostReport {
     HostReport { host: name.into(), role, agent, ..HostReport::default() }
 }
 
-/// Returns why a host keeps its present role. The reasons of the controller come first.
+/// Returns why a host keeps its present role. The reasons that the controller has given come first.
 fn reasons(
     host: &HostReport,
     facts: &Facts<'_>,

@@ -1,5 +1,5 @@
-//! Tests of the report's text in each role, against the files in `golden/`. `QUORATE_BLESS=1`
-//! regenerates these files.
+//! Compares the report's text with the files in `golden/`, for each role of a host in a cluster.
+//! `QUORATE_BLESS=1` regenerates these files.
 
 use std::path::PathBuf;
 
@@ -148,7 +148,8 @@ impl Scene {
         self.records().volunteers.insert(name, versioned(offer));
     }
 
-    /// Makes a voter fail: it has not answered for seven minutes, and its name claim is lost.
+    /// Makes a voter fail: it has not answered for seven minutes, and no agent claims its host name
+    /// any more.
     fn lose(&mut self, n: u64) {
         let wanted = id(n);
         let member = self.view().members.iter_mut().find(|m| m.id == wanted).unwrap();

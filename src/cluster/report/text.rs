@@ -32,7 +32,8 @@ struct Lines {
 
 impl Lines {
     fn line(&mut self, line: &str) {
-        // Text from other hosts must not control this terminal or forge a line.
+        // Replace control characters, so that text from other hosts cannot control this terminal or
+        // forge a line.
         let line = line.replace(char::is_control, "\u{fffd}");
         self.text.push_str(line.trim_end());
         self.text.push('\n');

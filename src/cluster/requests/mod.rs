@@ -23,9 +23,9 @@ use crate::ident::counted;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// The status of all hosts and members, and the current change.
+    /// The status of all hosts and members, and the current membership change.
     Status,
-    /// The last explanation of the controller.
+    /// The controller's latest explanation of its decisions.
     Explain,
     /// A new join token.
     Token {

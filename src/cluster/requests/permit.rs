@@ -63,7 +63,7 @@ impl RequestContext {
         Err(format!("no host is named {host}; known hosts: {}", all.join(", ")))
     }
 
-    /// Returns the changes that follow if this member asks to leave.
+    /// Returns the membership changes that the controller would plan if member `id` asked to leave.
     fn without(&self, id: u64) -> Plan {
         plan::plan(&plan::leaving(&self.seen, id))
     }

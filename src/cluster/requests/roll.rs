@@ -19,8 +19,8 @@ pub enum NextRestart {
     Done,
 }
 
-/// Returns the start time of each agent before the first restart. An agent has restarted once its
-/// start time has changed.
+/// Returns each agent's start time, as it is before the rolling restart begins. An agent has
+/// restarted once its start time has changed.
 pub fn before(report: &Report) -> BTreeMap<String, u64> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
     hosts.filter_map(|one| Some((one.host.clone(), one.agent.as_ref()?.started))).collect()
@@ -130,7 +130,7 @@ fn slack(cluster: &Cluster) -> usize {
     cluster.tolerance.unwrap_or_default()
 }
 
-/// Whether the agent has not restarted yet.
+/// Whether the agent still has to restart.
 fn is_left(host: &HostReport, before: &BTreeMap<String, u64>) -> bool {
     let started = host.agent.as_ref().map(|agent| agent.started);
     before.get(&host.host).is_some_and(|then| started.is_none_or(|now| now == *then))

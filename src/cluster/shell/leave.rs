@@ -259,8 +259,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // Keep an existing absence record if it allows a longer absence. Only `quorate cluster away`
-    // can have written such a record. It cannot come from an earlier stop, because the agent
-    // removes those records when it starts.
+    // can have written such a record. A stop also writes a record, but the agent removes that
+    // record at its next start.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);
@@ -293,7 +293,7 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
             "no other voter can take over, so the cluster will have no leader until this host is \
-             back; before you stop this host for a long time, run `quorate cluster leave`"
+             back; next time, run `quorate cluster leave` before a long absence"
         );
     }
     false

@@ -58,7 +58,7 @@ pub struct Config {
     pub flags: ClusterSettings,
     /// The etcd program. If `None`, the agent uses `QUORATE_ETCD` or searches `PATH`.
     pub etcd_path: Option<PathBuf>,
-    /// The program that starts etcd through its hidden subcommand `etcd-child`. The default is the
+    /// The quorate program whose hidden subcommand `etcd-child` starts etcd. The default is the
     /// running program.
     pub child_program: Option<PathBuf>,
 }
@@ -101,8 +101,8 @@ pub struct ClusterSettings {
     /// `--insecure-network`: allow `http://` URLs even if other machines can reach them.
     pub insecure_network: bool,
     /// `--dead-after`: how long a voter must be unreachable before the controller replaces it. The
-    /// controller also waits until the voter's agent has lost the claim to its host name. The
-    /// default is [`DEAD_AFTER`]. Only the value on the controller's host takes effect.
+    /// default is [`DEAD_AFTER`]. The controller also waits until the voter's agent has lost the
+    /// claim to its host name. Only the value on the controller's host takes effect.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -145,8 +145,8 @@ impl AgentOrder {
         }
     }
 
-    /// Parses a command from another host. Other hosts cannot request a recovery: the user must run
-    /// it on the host that has the data.
+    /// Parses a command from another host. Other hosts cannot request a recovery: the user must
+    /// start a recovery on the host that has the data.
     fn parse(word: &str) -> Option<AgentOrder> {
         [AgentOrder::Leave, AgentOrder::Restart].into_iter().find(|order| order.as_str() == word)
     }
@@ -204,7 +204,7 @@ impl Drop for ClusterHandle {
     }
 }
 
-/// IDs of our own etcd, while it serves.
+/// The cluster ID and member ID of this host's etcd, while it serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Serving {
     cluster: u64,
@@ -273,11 +273,11 @@ struct Signals {
     /// True once the rest of the agent may use the store. Until then, only the cluster tasks use
     /// it.
     others: watch::Sender<bool>,
-    /// Our etcd, while it serves.
+    /// The IDs of this host's etcd, while it serves clients.
     serving: watch::Sender<Option<Serving>>,
     /// The other members have a quorum, and this host's member is missing from their member list.
     unlisted: Notify,
-    /// The cluster may have changed since the last status.
+    /// The cluster may have changed since its status was last updated.
     news: Arc<Notify>,
     /// This host's record has changed, so the key `host/NAME` must be written again. That key holds
     /// the record and claims the host name.

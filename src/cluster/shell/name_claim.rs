@@ -22,7 +22,7 @@ const REFRESH: Duration = Duration::from_secs(3);
 /// The pause before a rejected or failed claim is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Why there is no claim.
+/// Why this host could not claim its name.
 pub(super) enum ClaimError {
     /// Another agent has the name.
     Taken(StartError),
@@ -50,7 +50,7 @@ pub(super) async fn claim(agent: &Context) -> Result<NameClaim, ClaimError> {
         place: &own.place,
         folder: agent.folder.path(),
     };
-    // The loop repeats only if another write changed the key.
+    // The loop repeats only if another writer has changed the key in the meantime.
     loop {
         let current = snapshot.entries.iter().find(|e| e.key == key);
         if let Some(entry) = current {

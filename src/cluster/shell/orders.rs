@@ -1,6 +1,6 @@
 //! Carries out commands from other hosts, such as "restart". A host sends a command by writing the
-//! key `order/HOST`. The agent deletes the key before carrying out the command. Otherwise the agent
-//! would restart forever.
+//! key `order/HOST`. The agent deletes the key before carrying out the command. If the key stayed,
+//! a "restart" command would restart the agent again and again.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,8 +16,8 @@ pub const FLAG: &str = "--join-port";
 pub const CERTIFICATE: &str = "/1/certificate";
 /// The URL path at which a host requests the CA's key.
 pub const AUTHORITY: &str = "/1/authority";
-/// The default join port is the client port plus this offset. The offset is not 1, because that
-/// usually gives the peer port.
+/// The default join port is the client port plus this offset. The offset is not 1, because the
+/// client port plus 1 is usually the peer port.
 const OFFSET: u16 = 2;
 /// The maximum number of names in one certificate. No real host has this many addresses.
 const NAMES: usize = 64;

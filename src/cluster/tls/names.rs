@@ -41,7 +41,7 @@ pub fn of_deployer(host: &str) -> Option<&str> {
     host.strip_prefix(DEPLOYER)
 }
 
-/// Returns the names in the advertised URLs of this host, without the local ones.
+/// Returns the names in the advertised URLs of this host, except local names such as `localhost`.
 pub fn advertised(addresses: &Addresses) -> Vec<String> {
     let urls = addresses.client.iter().chain(&addresses.peer);
     let hosts = urls.filter_map(|url| Some(Url::parse("", url, 1).ok()?.host));
@@ -69,8 +69,8 @@ pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<S
     names
 }
 
-/// Returns the host in `others` that has this name or advertises it. `others` lists the other
-/// running hosts with their advertised URLs. Local names such as `localhost` have no owner.
+/// Returns the host in `others` that is called `name` or that advertises `name`. `others` lists the
+/// other running hosts with their advertised URLs. Local names such as `localhost` have no owner.
 pub fn owner<'a>(name: &str, others: &'a [(String, Vec<String>)]) -> Option<&'a str> {
     let wanted = plain(name);
     if LOCAL.contains(&wanted.as_str()) {

@@ -56,7 +56,7 @@ pub enum TlsError {
         /// The certificate.
         cert: PathBuf,
     },
-    /// Our certificate has expired.
+    /// This host's certificate has expired.
     #[error("the certificate {} expired on {}; renew it", cert.display(), date_to_minute(*at))]
     Expired {
         /// The certificate.
@@ -91,7 +91,7 @@ pub enum TlsError {
         /// The reason for the rejection.
         why: String,
     },
-    /// Our certificate is not valid yet.
+    /// This host's certificate is not valid yet.
     #[error(
         "the certificate {} is not valid until {}; check the clock of this host",
         cert.display(),
@@ -103,7 +103,7 @@ pub enum TlsError {
         /// When the certificate becomes valid.
         at: u64,
     },
-    /// An untrusted CA issued our certificate.
+    /// An untrusted CA issued this host's certificate.
     #[error(
         "the certificate {} was not issued by any CA listed in {}; pass a certificate and a CA \
          file that belong together",
@@ -116,7 +116,7 @@ pub enum TlsError {
         /// The file with the trusted CAs.
         authority: PathBuf,
     },
-    /// Our certificate lacks a name that this host advertises.
+    /// This host advertises a name that its certificate lacks.
     #[error(
         "this host advertises {name}, but its certificate {} is only for {presented}; advertise a \
          name from the certificate, or use a certificate for {name}",
@@ -202,7 +202,7 @@ pub enum TlsError {
         /// The seed.
         url: String,
     },
-    /// The seed rejects our certificate.
+    /// The seed rejects this host's certificate.
     #[error(
         "{url} rejects the certificate of this host ({alert}); that seed trusts a different CA"
     )]

@@ -53,8 +53,9 @@ impl Token {
         Secret::new(format!("{}.{}.{}", self.id, self.secret.expose(), self.authority))
     }
 
-    /// Returns the record of a deployer token. Deployer tokens and join tokens hash their secrets
-    /// differently. So an older agent cannot mistake a deployer token for a join token.
+    /// Returns the record of a deployer token. Its secret is hashed differently from the secret of
+    /// a join token. So an agent of an older version cannot mistake a deployer token for a join
+    /// token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
@@ -116,7 +117,8 @@ pub struct TokenRecord {
     /// Names and addresses that this token allows a host to share with other hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
-    /// Whether the token is for deployers, and not for hosts.
+    /// Whether the token is for deployers (machines that deploy without an agent), and not for
+    /// hosts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deployer: bool,
 }

@@ -120,8 +120,8 @@ impl Topology {
         })
     }
 
-    /// Returns a new record of the voters' client URLs, if the stored record is outdated. An empty
-    /// list is never returned, since clients could then no longer find the cluster.
+    /// Returns a new record of the voters' client URLs, if the stored record is outdated. The new
+    /// list is never empty: with an empty list, clients could not find the cluster.
     pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
         let serves = |m: &&Member| !m.learner && !m.client.is_empty();
         let endpoint = |m: &Member| Endpoint {

@@ -53,7 +53,7 @@ pub struct Records {
     pub hosts: ByHost<HostRecord>,
     /// Hosts that offer to run etcd.
     pub volunteers: ByHost<VolunteerRecord>,
-    /// Requests for members to leave.
+    /// Requests that a member should leave the cluster.
     pub leaves: ByHost<LeaveRecord>,
     /// Nominations of hosts as members.
     pub nominations: ByHost<NominateRecord>,
@@ -61,7 +61,7 @@ pub struct Records {
     pub away: ByHost<AwayRecord>,
     /// Hosts that failed to join.
     pub quarantined: ByHost<QuarantineRecord>,
-    /// Labels of hosts, and whether they are decommissioned.
+    /// The labels of each host, and whether the host is decommissioned.
     pub site: ByHost<SiteRecord>,
     /// Members whose public keys are recorded.
     pub noted: BTreeSet<u64>,

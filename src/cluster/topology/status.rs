@@ -104,7 +104,7 @@ impl MemberView {
 pub struct ClusterView {
     /// The UUID of the cluster, made when it was created.
     pub uuid: String,
-    /// The host whose etcd leads.
+    /// The host whose etcd is the leader.
     pub leader: Option<String>,
     /// The desired size; `None` until it was read from the store.
     pub desired: Option<u16>,

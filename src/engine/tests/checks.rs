@@ -256,8 +256,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // Skip routine checks: a poll also counts as an event, but its run may still be waiting
-            // for a rate limit token.
+            // Skip vertices that run only for a routine check. A poll also counts as an event, but
+            // the run for a poll may still be waiting for a rate limit token.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

@@ -89,8 +89,8 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// `reason` is the clock reading at the arrival of the latest reason to run. `checked` is the
-    /// reading at the start of the last finished run.
+    /// `reason` is the clock reading when the vertex last got a reason to run. `checked` is the
+    /// clock reading when the last finished run began.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -157,7 +157,7 @@ impl ModelVertex {
         }
     }
 
-    /// Records an event of the watch or a poll.
+    /// Records an event that comes from the resource's watch or from a poll.
     fn record_event(&mut self, clock: u64, now: Timestamp) {
         self.touched = clock;
         self.routine_check = false;
@@ -219,7 +219,7 @@ impl ModelVertex {
         self.equal_failures >= 3 && !self.is_dirty() && self.awaits_token.is_none()
     }
 
-    /// Whether the vertex runs, or will run, only for a routine check.
+    /// Whether the current or next run of the vertex is only a routine check.
     pub(super) fn is_routine_check(&self) -> bool {
         self.routine_check
     }

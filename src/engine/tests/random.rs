@@ -36,8 +36,9 @@ enum End {
     Failed,
 }
 
-/// One step of a schedule. If a step needs a vertex or a run, its number selects one of those that
-/// exist at that moment. Every step is therefore valid in every state.
+/// One step of a schedule. If a step needs a vertex or a run, it carries a number. The number
+/// selects among the vertices or runs that exist at that moment. Every step is therefore valid in
+/// every state.
 #[derive(Clone, Copy, Debug)]
 enum Op {
     /// A new random graph.

@@ -126,7 +126,7 @@ fn meta(text: &str, noop: bool) -> Meta {
 pub(super) struct TestEngine {
     pub(super) engine: Engine,
     pub(super) now: Timestamp,
-    /// Whether watches are answered immediately.
+    /// Whether each `Watch` command is answered immediately with a `Watching` event.
     pub(super) watches_answered: bool,
     /// The newest version of each resource that was watched.
     pub(super) watched: BTreeMap<String, VertexId>,
@@ -201,7 +201,7 @@ impl TestEngine {
         self.send(Event::Finished { vertex, run, result, sent });
     }
 
-    /// Ends a run successfully with this number as its sent value.
+    /// Ends a run successfully. The run sends `number` as its value.
     pub(super) fn sends(&mut self, name: &str, number: i64) {
         self.end(name, Ok(Outcome::Unchanged), sent(number));
     }

@@ -18,8 +18,8 @@ use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
 /// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
-/// be a symbolic link. If `path` is `within` itself, it must end with a slash. Otherwise an export
-/// could replace the directory with a file.
+/// be a symbolic link. If `path` names the directory itself, `path` must end with a slash.
+/// Otherwise an export could replace the directory with a file.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {

@@ -157,16 +157,16 @@ fn make(
     Ok((fields, built, target))
 }
 
-/// Finds the first export that makes a template fail with `error`. `render` is called with the
-/// first n items of `exports`, where n can range from none to all of them. It renders the template
-/// and returns the error, if any.
+/// Finds the first export that makes a template fail with `error`. `render` renders the template
+/// and returns the error, if any. Each call passes it the first n items of `exports`, and n can be
+/// 0.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Blame an export only if a value is undefined. Values under `me` describe this host, so no
-    // export is to blame for them.
+    // Blame an export for the template error only if the error is about an undefined value. Values
+    // under `me` describe this host, so no export is to blame for them.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

@@ -269,9 +269,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether each host that exports this resource is either denied by the export policy or
-/// decommissioned. The policy check needs the export's original name, so the check is skipped if
-/// the rule renames the resource.
+/// Whether every host that exports this resource is barred. A host is barred if it is
+/// decommissioned or the export policy denies its export. The policy check needs the export's
+/// original name, so the check is skipped if the rule renames the resource.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -307,8 +307,8 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 }
 
 /// For rules with `gone: freeze`, keeps resources whose exports have disappeared. A resource is not
-/// kept if its path is now forbidden, if an `allow` entry is missing, or if the export policy
-/// denies it.
+/// kept if its path is now forbidden, if the rule lacks a required `allow` entry, or if the export
+/// policy denies the export.
 pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {

@@ -89,8 +89,8 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Groups the verdicts by their result. If a rule is delaying changes because of `wait`, its
-    /// earlier verdicts are taken from `waiting` instead.
+    /// Groups the verdicts by their result. A rule with `wait` may be delaying changes. For such a
+    /// rule, the earlier verdicts in `waiting` are used instead of the current verdicts.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,

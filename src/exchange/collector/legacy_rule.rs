@@ -1,5 +1,5 @@
-//! Legacy rules: collect rules in mgmt's format. All rules for one resource kind are merged, and
-//! the last non-empty `pattern` wins. Unlike in mgmt, these rules cannot collect kinds that run
+//! Legacy rules are `collect` rules in mgmt's format. All rules for one resource kind are merged,
+//! and the last non-empty `pattern` wins. Unlike in mgmt, these rules cannot collect kinds that run
 //! programs or change the system, such as `exec`. The rules also reject paths outside the `pattern`
 //! directory.
 
@@ -32,7 +32,8 @@ impl MergedRule {
     }
 }
 
-/// Merges the legacy rules of each kind. Adds their mistakes to `messages`.
+/// Merges the legacy rules for each resource kind. Reports mistakes in the rules through
+/// `messages`.
 pub(super) fn one_per_kind<'a>(
     rules: &'a [CollectRule],
     messages: &mut Vec<String>,

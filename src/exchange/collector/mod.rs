@@ -348,7 +348,8 @@ impl<'a> Context<'a> {
 }
 
 impl Context<'_> {
-    /// The result for all exports. `judged` contains the verdict on each of them.
+    /// Returns the result for all exports. `judged` contains the verdict of the collect rules on
+    /// each export.
     fn collect(
         &self,
         judged: &[judgements::Judged],
@@ -374,8 +375,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // Add these exports to `held` only after the removals are decided. An export that is sealed
-        // for another host must not prevent a removal.
+        // Add `sealed_for_others` to `held` only after the removals are decided. An export that is
+        // sealed for another host must not prevent a removal.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

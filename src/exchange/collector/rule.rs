@@ -33,7 +33,7 @@ pub(super) struct CompiledRule {
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
-    /// `within` as a normalised path. A running resource can access files only below this path.
+    /// `within` as a normalised path. A running resource can access only the files below this path.
     pub(super) fence: Option<Arc<Path>>,
     /// The hosts that win a conflict, in order of preference.
     pub(super) preferred: Option<Globs>,

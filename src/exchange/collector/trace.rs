@@ -1,6 +1,6 @@
-//! Explains the result for each export in words, for `quorate collect explain`. The collector
-//! records the explanation while it evaluates the rules, so the explanation always matches the real
-//! result.
+//! Explains in words what happened to each export. `quorate collect explain` shows this
+//! explanation. The collector records the explanation while it evaluates the rules, so the
+//! explanation always matches the real result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,8 +91,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
-/// Explains one export. `became` is the resource that was made from the export. If there is no such
-/// resource, `held` may give the reason.
+/// Explains one export. `became` is the resource that was made from the export. If no resource was
+/// made, `held` may say why.
 fn explained(
     export: &Export,
     is_proved: bool,

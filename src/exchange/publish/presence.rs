@@ -35,7 +35,7 @@ impl AgentInstance {
 pub enum Rival {
     /// An agent with another state directory.
     Instance(String),
-    /// Another process with a copy of our state directory.
+    /// Another process with a copy of this agent's state directory.
     Copy,
     /// An agent that writes the presence record in an unknown format.
     Unknown,

@@ -43,8 +43,8 @@ pub struct Publisher {
     pub instance: String,
     /// The ID of the process that wrote this record.
     pub run: String,
-    /// The ID of the session that wrote this record. Exports are live while the host's presence
-    /// record has the same ID.
+    /// The ID of the session that wrote this record. The host's exports count as live while its
+    /// presence record has the same session ID.
     pub session: String,
     /// The version number ("generation") of the last completely written export set. Records with a
     /// higher generation belong to a set that is still being written.
@@ -52,7 +52,7 @@ pub struct Publisher {
     pub generation: u64,
     /// The number of records in the set.
     pub count: usize,
-    /// The digest of the set of exports. It is only displayed.
+    /// The digest of the set of exports. The digest is used only for display.
     pub digest: String,
     /// The topics of the records, as `CHANNEL/KIND`.
     pub slots: Vec<String>,

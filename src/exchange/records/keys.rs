@@ -155,7 +155,8 @@ pub fn seal_key_of(key: &str) -> Option<HostName> {
     (seal_key(&found) == key).then_some(found)
 }
 
-/// Parses a full key. Returns `None` if it does not belong to the exchange or is not in our format.
+/// Parses a full key. Returns `None` if it does not belong to the exchange or is not in a format
+/// that this module writes.
 pub fn parse(key: &str) -> Option<Key> {
     let parts: Vec<&str> = key.strip_prefix(PREFIX)?.split('/').collect();
     match parts[..] {

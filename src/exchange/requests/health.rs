@@ -1,5 +1,5 @@
 //! Decides which messages about exports mark the agent's health as degraded. Only the code at the
-//! start of the message counts. These codes are part of the interface.
+//! start of the message counts, such as `XC05`. These codes are part of quorate's interface.
 
 /// Whether the message reports a missing resource: an export that is not applied, or an export of
 /// this host that is not published. Exports that a policy or a rule excludes do not count as

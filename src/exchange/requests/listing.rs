@@ -65,8 +65,8 @@ pub struct Row {
     /// The export's fields, if the request asked for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Map<String, Json>>,
-    /// The body from which the fields must still be fetched. Set only if the request asked for the
-    /// fields and they are too large for the record.
+    /// The body (separately stored large fields) that must still be fetched. Set only if the
+    /// request asked for the fields and they are too large for the record.
     #[serde(skip)]
     pub missing_body: Option<Body>,
 }

@@ -14,7 +14,7 @@ use crate::ident::HostName;
 use crate::store::{Compare, Entry, Op};
 
 /// The digests of the bodies that `host` still needs after the records listed in `gone` are
-/// removed.
+/// removed. A body holds all fields of an export if they are too large for its record.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)

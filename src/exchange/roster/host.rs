@@ -20,9 +20,9 @@ pub(super) struct StoredRecord {
     pub(super) life: Life,
     pub(super) generation: u64,
     pub(super) digest: Option<String>,
-    /// The body that contains the export's fields, if they are not in the record.
+    /// The separately stored body that contains the export's fields, if they are not in the record.
     pub(super) body: Option<Body>,
-    /// The names of the sealed fields and the hosts that can decrypt them.
+    /// The names of the sealed (encrypted) fields, and the hosts that can decrypt these fields.
     pub(super) seal: Option<Seal>,
     /// Whether the collecting host needs the fields and has not fetched them yet.
     pub(super) waits: bool,
@@ -64,7 +64,7 @@ pub(super) struct Host {
     /// The lease for each export lifetime. A lifetime is the number of seconds for which exports
     /// stay live after the host has stopped.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
-    /// Whether an operator's record about this host exists.
+    /// Whether an operator has written a record about the exporting host.
     pub(super) informed: bool,
     pub(super) decommissioned: bool,
     /// Whether the host's records are accepted even if they are incomplete. The flag is cleared
@@ -73,7 +73,7 @@ pub(super) struct Host {
     /// Whether the host's records match the checksums in its publisher record, in all topics that
     /// this agent watches.
     pub(super) whole: bool,
-    /// The facts about the host that were last used to compute its live exports.
+    /// The facts from which the host's live exports were last computed.
     shown: Shown,
     /// The exporting host's current contribution to the checksum in [`Summary`].
     pub(super) counted: Option<Sum>,
@@ -234,7 +234,7 @@ impl Host {
         (lives && !self.shown.gone).then_some(&known.export)
     }
 
-    /// The digests of the bodies referenced by this host's records.
+    /// The digests of the bodies that the exporting host's records refer to.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
         let known = self.apart.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))

@@ -139,7 +139,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Sets which bodies this host needs. Returns whether the live exports have changed.
+    /// Sets which bodies this host needs. A body holds an export's fields, stored separately from
+    /// its record. Returns whether the live exports have changed.
     pub fn want(&mut self, wanting: Wanting) -> bool {
         self.bodies.wanting = Some(wanting);
         let apart: Vec<Address> = self.apart().map(|(address, _)| address).collect();
@@ -229,15 +230,15 @@ impl Roster {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// The lease for each export lifetime of `host`. A lifetime is the number of seconds for which
-    /// exports stay live after the host has stopped.
+    /// The leases of `host`, one for each lifetime that its exports use. A lifetime is the number
+    /// of seconds for which exports stay live after the host has stopped.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }
 
     /// A digest of the exports of all hosts. For each host, the digest also covers whether the
-    /// exports are live and have arrived completely. Hosts that have received the same data get the
-    /// same digest, even if they watch different topics.
+    /// exports are live and have arrived completely. Hosts that have received the same data compute
+    /// the same digest, even if they watch different topics.
     pub fn digest(&self) -> String {
         convergence::digest_of_sets(self.summary.said)
     }

@@ -236,7 +236,7 @@ fn copied_seal_does_not_open() {
     fails(Export { labels, ..whole.clone() }, "another label");
 }
 
-/// A sealed export with these bytes, as a hostile host could write it.
+/// A forged export, such as a hostile host could write. Its sealed data decrypts to `plain`.
 fn forged(names: &[&str], plain: &[u8]) -> Export {
     let export = sealed(&wanted(&["lb1"]));
     let names: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -115,7 +115,8 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster-wide settings from operators, as far as this host has read them.
+/// The cluster-wide settings that operators have made. Contains only what this host has read so
+/// far.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Site {
     /// Whether all settings were read at least once. Before that, this host neither collects nor

@@ -37,8 +37,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// Until the command has run, the resource sends these values in place of the command's output. For
-/// example, the guards may have prevented the command from running so far.
+/// The resource sends these values in place of the command's output if the command has not run yet,
+/// for example because a guard prevented it.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,
@@ -183,8 +183,8 @@ impl Exec {
     }
 }
 
-/// Reads or writes the file that stores the `mtimes` timestamps. Uses the thread pool for blocking
-/// tasks.
+/// Reads or writes the file that stores the `mtimes` timestamps. The work runs on the pool of
+/// blocking threads.
 async fn on_note<T: Send + 'static>(
     cx: &Context,
     id: &ResourceId,

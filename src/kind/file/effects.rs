@@ -193,7 +193,7 @@ fn observe(
         EntryKind::Special => Ok(Observed::Special),
         EntryKind::File => match material.is_in(&place, seen, job) {
             Ok(same) => Ok(Observed::File { attributes, same }),
-            // Since the check, the file has been removed, or a link has replaced it.
+            // The file was removed after the check, or was replaced by a link.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Observed::Missing),
             Err(error) if error.raw_os_error() == Some(Errno::ELOOP as i32) => {
                 Ok(Observed::Link { attributes, same: false })
@@ -225,7 +225,8 @@ fn user_id(owner: &str) -> Result<u32, String> {
     }
 }
 
-/// Rejects the highest ID, which the kernel interprets as "unchanged".
+/// Rejects the highest possible user or group ID. The kernel interprets that ID as "leave
+/// unchanged".
 fn number(field: &str, id: u32) -> Result<u32, String> {
     match id {
         u32::MAX => Err(format!("{id} is not a valid ID; choose another `{field}`")),

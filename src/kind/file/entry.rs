@@ -214,9 +214,10 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Replaces this entry with a completely written file. The entry must not be a directory.
-    /// `room` is called immediately before the rename, to remove anything that would block it. The
-    /// written file inherits the extended attributes of the old file, unless `new` is set. The data
-    /// is not synced to disk, because `fsync` takes several times as long as the write.
+    /// `room` is called immediately before the file is renamed into place, to remove anything that
+    /// would block the rename. The written file inherits the extended attributes of the old file,
+    /// unless `new` is set. The data is not synced to disk, because `fsync` takes several times as
+    /// long as the write.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,
@@ -443,10 +444,10 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
-/// The mode that a new file or directory would get with a umask of 022. The caller sets this mode
-/// to cancel the effect of the agent's real umask. Returns `None` if no `chmod` is needed. `first`
-/// is the mode that was requested at creation. A mode that comes from the directory's default ACL
-/// is left unchanged.
+/// The mode that a new file or directory would get with a umask of 022. The caller sets this mode,
+/// which undoes the effect of the agent's real umask. Returns `None` if no `chmod` is needed.
+/// `first` is the mode that was requested at creation. A mode that comes from the directory's
+/// default ACL is left unchanged.
 fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {

@@ -21,7 +21,7 @@ pub(super) struct Job<'a> {
     pub(super) managed: &'a PathsInGraph,
     pub(super) mover: &'a MoveAnnouncer,
     pub(super) ways: &'a OpenDirectories,
-    /// The directory that no path may leave.
+    /// The directory that all paths of this run must stay inside.
     pub(super) within: Option<&'a Path>,
     /// The agent's state directory.
     pub(super) state_dir: &'a Path,
@@ -29,7 +29,7 @@ pub(super) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// The path, with the directory that it must not leave.
+    /// Pairs `path` with the directory that it must stay inside.
     pub(super) fn at(&self, path: &'a Path) -> ConfinedPath<'a> {
         ConfinedPath { path, within: self.within }
     }

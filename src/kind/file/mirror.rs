@@ -75,7 +75,7 @@ impl Mirror<'_> {
             lexically_below(self.path, job.managed.paths())
         };
         // Do not purge until this host has read the exports of all other hosts, because they may
-        // add files here. The resource runs again once the exports are known.
+        // add files here. This resource runs again once the exports are known.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };

@@ -327,7 +327,8 @@ fn make(form: Form, rights: Rights, new: bool) -> Action {
     }
 }
 
-/// The owner and mode of a file that gets new content. Undeclared values stay unchanged.
+/// The owner and mode of a file that gets new content. The file keeps its owner or mode if the
+/// resource does not declare one.
 pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
     let Rights { ids, mode } = rights;
     let ids = Ids { uid: ids.uid.or(Some(there.uid)), gid: ids.gid.or(Some(there.gid)) };

@@ -37,8 +37,8 @@ pub(in crate::kind) struct Root {
 }
 
 impl Root {
-    /// Opens a directory only for reading. A symbolic link in the path is followed only if no other
-    /// user can have created it.
+    /// Opens a directory only for reading. A symbolic link in the path is not followed if another
+    /// user could have created it.
     pub(in crate::kind) fn source(path: &Path) -> io::Result<Self> {
         Root::of(directory::directory(path)?)
     }

@@ -1,5 +1,5 @@
-//! Protects the files that a directory contained before its first purge. The files may belong to
-//! exports that this host has not received yet.
+//! Protects files from `purge` if they were in the directory before its first purge. The files may
+//! belong to exports that this host has not received yet.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

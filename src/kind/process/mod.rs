@@ -33,8 +33,8 @@ const SHOWN_MAX: usize = 80;
 /// A command longer than [`SHOWN_MAX`] is cut to this many characters.
 const SHOWN_OF_LONG: usize = 60;
 
-/// How many bytes of output are kept, so that the output can be compared or sent. This is well
-/// below the store's size limit for a value.
+/// How many bytes of output are kept for comparing, or for sending to another resource. This number
+/// is well below the store's size limit for a value.
 pub(super) const OUTPUT_MAX: usize = 64 << 10;
 
 /// How long a process group may clean up after the first signal, before it is killed.

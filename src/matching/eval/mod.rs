@@ -22,7 +22,7 @@ use crate::spec::Value;
 const BUDGET: usize = 16 << 20;
 /// The cost of a step, and of each list item that is read or created.
 pub(super) const STEP: usize = 32;
-/// The cost of a byte in a search.
+/// The cost of each byte that is searched.
 pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.

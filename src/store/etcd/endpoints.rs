@@ -231,8 +231,8 @@ impl Endpoints {
             }
             let changed = self.changed.notified();
             if let Some(chosen) = self.choose().await {
-                // Fetch the voters' URLs now. There may be only one seed, and it could fail before
-                // the next regular update.
+                // Fetch the voters' URLs now. This host may know only one seed URL, and that member
+                // could fail before the next regular update of the URLs.
                 self.update_voters(&chosen).await;
                 continue;
             }

@@ -253,8 +253,8 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit, but cap it. If attempts fail immediately, one call
-                        // can double the limit many times.
+                        // Double the time limit, but cap it. The cap is needed because one call
+                        // doubles the limit many times if its attempts fail immediately.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // Without this delay, the loop would spin if the only remaining endpoint
@@ -440,7 +440,7 @@ fn classify_status(code: i32, message: &str) -> Failure {
     const OUT_OF_RANGE: i32 = 11;
     const UNAUTHENTICATED: i32 = 16;
     match code {
-        // The login token has expired. A new channel logs in again.
+        // The login token has expired. The client logs in again when it opens a new gRPC channel.
         UNAUTHENTICATED if message.contains("invalid auth token") => {
             Failure::Switch(message.to_owned())
         }

@@ -1,7 +1,7 @@
 //! Reads only the resources that an edit has changed.
 //!
-//! The lines from the first to the last changed resource are read as a separate list. Their two
-//! parent keys, `resources:` and the kind, are put in front of them and keep their original
+//! The lines from the first to the last changed resource are read as a separate list. The two
+//! parent keys (`resources:` and the kind) are put in front of these lines, with their original
 //! indentation. The parser then reads the lines exactly as it would in the whole text. If the lines
 //! are not a list of resources, or cause any error or warning, the caller must read the whole text.
 //! Mistakes are reported only when the whole text is read.

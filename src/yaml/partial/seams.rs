@@ -24,7 +24,7 @@ pub struct Seams {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct List {
     pub(crate) kind: String,
-    /// The indentation of the kind's key.
+    /// The indentation of the key that names the resource kind, such as `file:`.
     pub(crate) kind_indent: usize,
     /// The indentation of the dash of each entry.
     pub(crate) dash_indent: usize,
@@ -92,8 +92,8 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
 }
 
 /// The first byte of each entry's line, and the common indentation of the dashes. `None` if the
-/// dashes are not aligned. Also `None` unless each entry's line has only indentation and `- `
-/// before the entry.
+/// dashes are not aligned. Also `None` if the text before an entry on its line is anything other
+/// than indentation and `- `.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {

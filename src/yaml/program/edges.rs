@@ -98,8 +98,8 @@ impl Reader<'_> {
         if self.kinds.iter().any(|kind| kind.name() == name) {
             return Some(name);
         }
-        // The unknown kind was already reported under `resources`. Do not report the kind again for
-        // an edge.
+        // If the unknown kind was already reported under `resources`, do not report it again for an
+        // edge.
         if !self.shelf.unknown_kinds.contains(&name) {
             expect::refuse_kind(self.kinds, "", &name, span, sink);
         }

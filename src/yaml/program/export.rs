@@ -168,8 +168,8 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
 }
 
 /// Checks that all sealed fields are published, and that `to` lists exact host names. Patterns and
-/// labels are not allowed in `to`, because a field is encrypted with each recipient's key. A host
-/// that only matched later could not read the field.
+/// labels are not allowed in `to`, because a field is encrypted with each recipient's key. If a
+/// host began to match a pattern or label later, it could not read the field.
 fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
     let entry = |name: &str| entries.iter().find(|one| &*one.key.text == name);
     let Some(seal) = entry("seal").map(|one| one.key.span) else { return };

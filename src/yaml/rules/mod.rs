@@ -20,7 +20,7 @@ use crate::yaml::{expect, scalar};
 
 pub(super) const KEYS: [&str; 2] = ["kind", "pattern"];
 
-/// Reads the list, and adds all valid rules.
+/// Reads the `collect` list, and adds all valid rules to `rules`.
 pub(super) fn read(
     kinds: &[&Kind],
     value: &Node,
@@ -65,8 +65,8 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
     rules
 }
 
-/// Reports each full rule that can never get an export: an earlier rule already collects every
-/// export that it selects.
+/// Reports each full rule that can never get an export, because an earlier rule already collects
+/// all matching exports.
 fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };
@@ -143,8 +143,8 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
         }
     }
     let Some((kind, kind_span)) = kind else {
-        // Report the missing key only if there is no other error. Another error may already report
-        // a misspelling of this key.
+        // Report the missing `kind` key only if there is no other error. Another error may already
+        // report a misspelling of this key.
         if sink.mark() == before {
             sink.add(Diagnostic::error(item.span, format!("{rule}: `kind` is missing")));
         }

@@ -41,7 +41,7 @@ pub(crate) fn is_full(item: &Node) -> bool {
     }
 }
 
-/// Reads the rule at this position of the list.
+/// Reads the rule at index `at` of the `collect` list.
 pub(crate) fn read(
     kinds: &[&Kind],
     at: usize,
@@ -437,8 +437,8 @@ impl<'a> Reader<'a> {
         Some(Wait { quiet, max })
     }
 
-    /// Checks the rule as a whole. Looks for keys that exclude each other, and for the `allow`
-    /// entries that the rule's kinds need.
+    /// Checks the rule as a whole. Reports keys that exclude each other. Also reports a missing
+    /// `allow` entry, if the rule creates a kind of resource that needs one.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

@@ -1,5 +1,5 @@
-//! Reads fields that a rule or an export sets. Each value has the type that the kind defines for
-//! the field. Text values are templates.
+//! Reads the fields that are set by a collect rule or by an export. Each value has the type that
+//! the kind defines for the field. Text values are templates.
 
 use std::collections::BTreeMap;
 

@@ -23,8 +23,8 @@ const DEPTH_MAX: usize = 64;
 /// seven values, and an edge about nine.
 pub(crate) const VALUES_MAX: usize = 4_000_000;
 
-/// The highest total length of all texts after aliases were expanded, in bytes. Each use of an
-/// aliased text is a copy. Files without aliases never reach this limit.
+/// The highest total length of all texts after aliases were expanded, in bytes. Each alias of a
+/// text creates a copy of that text. Files without aliases never reach this limit.
 const EXPANDED_BYTES_MAX: usize = 2 * TEXT_BYTES_MAX;
 
 /// The position of the start of a text.
@@ -378,8 +378,8 @@ impl<'a> Builder<'a> {
     }
 
     fn syntax(&mut self, text: &str, span: Span, info: &str) -> Result<(), Stop> {
-        // The YAML library has its own depth limit. Because it reads ahead, it can reach that limit
-        // before this module's limit is checked.
+        // The YAML library has its own depth limit. The library reads ahead, so it can reach that
+        // limit before this module checks `DEPTH_MAX`.
         self.sink.add(match info.contains("recursion limit") {
             true => Diagnostic::error(span, too_deep()),
             false => syntax_errors::syntax(text, span, info),

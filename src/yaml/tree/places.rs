@@ -1,5 +1,5 @@
-//! Converts the parser's character positions to the bytes and lines that all other code uses. An
-//! index avoids a search through the whole text for each position.
+//! Converts the parser's character positions to the byte offsets and line numbers that all other
+//! code uses. An index avoids a search through the whole text for each position.
 
 use std::cell::Cell;
 
@@ -79,7 +79,7 @@ impl Places {
         mark
     }
 
-    /// The position before the character number `index`.
+    /// The position just before the character at `index`.
     pub(crate) fn at(&self, text: &str, index: usize) -> Span {
         let Mark { byte, line, line_start } = self.mark(text, index);
         Span { start: byte, end: byte, line, column: index.saturating_sub(line_start) + 1 }

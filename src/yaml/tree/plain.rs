@@ -56,7 +56,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A list or map that is not complete yet, and the column of its entries.
+/// A list or map that is not complete yet. The number is the column of its entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Open {
     List(usize),
@@ -105,8 +105,8 @@ impl<T: Taker> Lines<'_, T> {
                 self.begin(line, column, of)
             }
             Wanted::Below(above) => {
-                // The dashes of a list may be in the same column as its key. The position of the
-                // list is then the position of its first item.
+                // A list's dashes may be in the same column as the key that holds the list. The
+                // position of the list is then the position of its first item.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }

@@ -40,8 +40,8 @@ pub(crate) fn named(text: &str) -> Option<String> {
 /// Converts a parser error at `span`, with a better message if the cause is found.
 pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let plain = Diagnostic::error(span, format!("not valid YAML: {info}"));
-    // Search the last two non-empty lines, because the parser may notice a mistake only in the next
-    // non-empty line.
+    // Search the last two non-empty lines up to the error, because the parser may report a mistake
+    // one non-empty line too late.
     let lines = lines(text, span.line);
     let looked = lines.iter().rev().filter(|line| !line.text.trim().is_empty()).take(2);
     let looked: Vec<&Line<'_>> = looked.collect();
@@ -65,7 +65,7 @@ pub(crate) fn strange_space(text: &str) -> Option<Diagnostic> {
     lines(text, usize::MAX).iter().find_map(|line| spaces(line, ""))
 }
 
-/// A line of a text, the position of its first byte, and its number.
+/// A line of a text, with its line number and the position of its first byte.
 struct Line<'a> {
     text: &'a str,
     start: usize,

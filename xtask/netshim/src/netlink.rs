@@ -63,9 +63,9 @@ fn nested_attribute(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
     attribute(kind | NESTED, &parts.concat())
 }
 
-/// Encodes the request that binds the queue to the sending socket. The kernel then sends only
-/// packet IDs, not the contents. If the queue is full, packets pass without delay instead of being
-/// lost.
+/// Encodes a request to bind the queue. The queue is bound to the socket that sends this request.
+/// The kernel then sends only packet IDs, not the packets' contents. If the queue is full, packets
+/// pass without delay instead of being lost.
 pub(crate) fn bind() -> Vec<u8> {
     // The flags are NFQA_CFG_F_FAIL_OPEN and NFQA_CFG_F_GSO. The second flag keeps large packets in
     // one piece.
@@ -73,7 +73,7 @@ pub(crate) fn bind() -> Vec<u8> {
     let parts = [
         // NFQA_CFG_CMD: NFQNL_CFG_CMD_BIND.
         attribute(1, &[1, 0, 0, 0]),
-        // NFQA_CFG_PARAMS: no bytes, NFQNL_COPY_META.
+        // NFQA_CFG_PARAMS: copy 0 bytes of each packet, in mode NFQNL_COPY_META.
         attribute(2, &[0, 0, 0, 0, 1]),
         // NFQA_CFG_QUEUE_MAXLEN.
         attribute(3, &MAX_QUEUE_LENGTH.to_be_bytes()),

@@ -1,5 +1,5 @@
-//! Measures how soon the agent repairs a managed file. The baseline only waits for inotify, writes
-//! a temporary file and renames it.
+//! Measures how soon the agent repairs a managed file. The baseline for comparison is a thread that
+//! only waits for inotify, writes a temporary file and renames it.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,7 +16,7 @@ use crate::processes::agent::Agent;
 const CONTENT: &str = "kept by quorate\n";
 /// The wrong content that the benchmark writes into the file.
 const DAMAGE: &str = "edited by hand\n";
-/// The goal for the agent's median.
+/// The goal for the agent's median repair time.
 const MEDIAN_MAX: Duration = Duration::from_millis(20);
 /// Time limit for the repair of the file.
 const LOST: Duration = Duration::from_secs(5);

@@ -92,8 +92,8 @@ const ROWS: [Row; 5] = [
     },
 ];
 
-/// Creates a folder for one benchmark. It is outside `/tmp`, because changes by other programs
-/// there would wake the agents.
+/// Creates a folder for one benchmark. The folder is outside `/tmp`, because other programs change
+/// files in `/tmp`, and those changes would wake the agents.
 fn folder() -> anyhow::Result<TempDir> {
     fs::create_dir_all(paths::target())?;
     Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(paths::target())?)

@@ -20,7 +20,7 @@ pub(super) struct Row {
     /// The unit of all numbers in this row.
     pub(super) unit: &'static str,
     pub(super) ours: f64,
-    /// The figures of other tools by name.
+    /// The name and the measured value of each other tool.
     pub(super) peers: Vec<(&'static str, f64)>,
     /// The best result that is possible on this machine.
     pub(super) limit: Option<f64>,
@@ -177,7 +177,7 @@ pub(super) fn rank(all: &[Duration], percent: usize) -> Option<Duration> {
     all.get(rank - 1).copied()
 }
 
-/// Smallest, median, 95th percentile and largest of a set of durations.
+/// The minimum, median, 95th percentile and maximum of a set of durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Spread {
     /// The smallest.

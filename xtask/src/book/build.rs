@@ -225,7 +225,8 @@ fn plain(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     Ok(unlike.into_iter().map(message).collect())
 }
 
-/// Implements mdBook's preprocessor protocol, so that a plain mdbook program builds the same pages.
+/// Implements mdBook's preprocessor protocol, so that the standalone `mdbook` program builds the
+/// same pages as `book build`.
 pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
     if let Some(renderer) = supports {
         return Ok(if renderer == "html" { ExitCode::SUCCESS } else { ExitCode::FAILURE });

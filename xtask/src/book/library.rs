@@ -103,7 +103,8 @@ impl Library {
         text.replace("cargo xtask book", &format!("cargo xtask book --book {folder}"))
     }
 
-    /// Formats a difference for the terminal, and adds `--book` to the suggested command if needed.
+    /// Formats a drift (a difference between a chapter and its output or record) for the terminal.
+    /// Adds `--book` to the suggested command if needed.
     pub(crate) fn report(&self, drift: &Drift) -> String {
         Drift { next: self.hint(&drift.next), ..drift.clone() }.report()
     }
@@ -128,7 +129,7 @@ impl Library {
         format!("{}/{path}", self.folder)
     }
 
-    /// The path of a chapter's record.
+    /// The path of a chapter's record, the file that holds its recorded output.
     pub(crate) fn record_path(&self, chapter: &str) -> String {
         self.inside(&format!("verified/{chapter}.json"))
     }
@@ -213,7 +214,7 @@ impl Library {
         Rules::parse(&text).map_err(|why| Exit::error(Exit::FAILED, format!("{path}: {why}")))
     }
 
-    /// The text of the rules.
+    /// The text of the redaction rules.
     pub(crate) fn rules_text(&self) -> anyhow::Result<String> {
         let path = self.inside("redactions.toml");
         match self.read(&path) {

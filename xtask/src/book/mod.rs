@@ -99,8 +99,8 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             let pages = library.pages()?;
             let full = options.chapter.is_empty();
             let chosen = verify::chosen(&pages, &options)?;
-            // Check the prose of quorate's own book only, because other books may describe unknown
-            // programs.
+            // Check the prose only if this is quorate's own book. Other books may describe programs
+            // that the toolkit does not know.
             if library.is_own() {
                 prose(&chosen, program)?;
             }

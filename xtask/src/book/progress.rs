@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// A step is shown after this time, and updated at this interval.
+/// The delay before a step's progress is shown, and also the interval between updates.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// The progress display of a running step. Dropping this value ends the display.

@@ -34,7 +34,7 @@ pub(crate) struct Stamp {
     pub(crate) started: String,
     /// When the run ended, in UTC.
     pub(crate) ended: String,
-    /// Digest of all records that the run compared.
+    /// Digest of the recorded output of all chapters that the run compared.
     pub(crate) records: String,
     /// Versions of the agent, etcd, busybox, the kernel and the container engine.
     pub(crate) versions: BTreeMap<String, String>,
@@ -44,7 +44,7 @@ pub(crate) struct Stamp {
     /// The digest of the inputs that the nodes' image was built from.
     #[serde(default)]
     pub(crate) image: String,
-    /// The faults that the machine could inject, each with the method that it used.
+    /// The faults that the machine was able to inject, each with its injection method.
     #[serde(default)]
     pub(crate) faults: Vec<String>,
     /// Seconds per chapter.
@@ -183,7 +183,7 @@ pub(crate) fn dirty(library: &Library) -> bool {
     changed(library, ".").unwrap_or_else(|| library.commit().is_some())
 }
 
-/// One digest over all records.
+/// One digest over the recorded output of all chapters.
 fn records(library: &Library) -> String {
     let names = library.recorded();
     let texts = names.iter().filter_map(|name| library.read(&library.record_path(name)).ok());

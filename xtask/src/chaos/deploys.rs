@@ -21,7 +21,8 @@ pub(super) struct Attempt {
 }
 
 /// Creates the directory of a deploy. Its graph exports a small file that contains `text`. The
-/// graph also concatenates two deployed files into a marker file, which shows whether both arrived.
+/// graph also concatenates two deployed files into a marker file. The marker shows whether both
+/// files reached the host.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(

@@ -42,14 +42,15 @@ use crate::processes::gateway::Gateway;
 use crate::project::STATE;
 use crate::ui::counted;
 
-/// Time limit for the cluster to become healthy and collect all exports. The time counts from the
-/// end of the last repair, because repairs take longer on slow machines.
+/// Time limit for the cluster to become healthy and collect all exports. The time starts only after
+/// the last fault has been repaired, because repairs take longer on slow machines.
 const CONVERGED: Duration = Duration::from_secs(15);
 /// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
 /// Time limit for the nodes to become healthy before the final deploy.
 const REPAIR: &str = "45s";
-/// Time between two checks. Each check starts a process in every node, which slows the recovery.
+/// Time between two checks of a recovering cluster. Each check starts a process in every node, and
+/// these processes slow the recovery.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
@@ -152,7 +153,8 @@ impl Outcome {
     }
 }
 
-/// Runs the schedules; exits with 1 if one of them lost data or did not recover in time.
+/// Runs the schedules. Exits with 1 if the cluster of any schedule lost data or did not recover in
+/// time.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let frame = args.frame();
     if args.plan {
@@ -346,8 +348,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     Ok(Outcome { ops, verdict, refused, versions, elections, converged, spread, misled })
 }
 
-/// Creates a directory to deploy, and returns it with its path. Returns `None` without `--tls`,
-/// because the nodes then use local graph files.
+/// Creates a directory to deploy, and returns it with its path. Returns `None` if `--tls` is not
+/// set, because the nodes then use local graph files.
 fn directory(
     text: &str,
     number: u32,
@@ -401,7 +403,8 @@ async fn trouble(
         let within = if patient { TOKEN } else { Duration::ZERO };
         let (exit, text) = insist(cluster, &words(action), within).await?;
         match (exit, action.kind()) {
-            // Without a quorum, the size cannot be changed. The schedule continues anyway.
+            // Without a quorum, the cluster's size cannot be changed. The schedule continues
+            // anyway.
             (0, _) | (_, Some(Kind::Size)) => {}
             (NO_EFFECT, Some(kind @ (Kind::Loss | Kind::Delay | Kind::Rate))) => {
                 refused.push((kind, text.trim().trim_start_matches("error: ").to_owned()));
@@ -448,7 +451,8 @@ async fn publish(cluster: &str, text: &str) -> anyhow::Result<()> {
     must(cluster, &["cp", &from, &format!("all:{}", exported_notes::GRAPH)]).await.map(drop)
 }
 
-/// Waits until every node has the notes of all nodes; returns the time since `start`.
+/// Waits until every node has collected the notes that all nodes export; returns the time since
+/// `start`.
 async fn spread(
     cluster: &str,
     start: Instant,

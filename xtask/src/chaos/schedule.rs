@@ -17,7 +17,7 @@ const GAP_MS: (u64, u64) = (700, 3500);
 /// On average, one in this many events is a power failure of all nodes. The schedule keeps power
 /// failures rare, because no node answers for a while afterwards.
 const BLACKOUT: u64 = 24;
-/// A node may leave only if at least this many nodes are running.
+/// A node may leave the cluster only if at least this many nodes are running.
 const LEAST: usize = 4;
 /// The desired sizes that an event can set.
 const SIZES: [u8; 3] = [1, 3, 5];
@@ -266,8 +266,8 @@ impl World {
             one(&up, Action::Stop);
             one(&up, Action::Pause);
             // Let a node leave only while no fault is active, because leaving needs the other
-            // nodes. No node leaves if the cluster might be down to one voter, because that node
-            // could hold the only copy of the data.
+            // nodes. No node leaves if the cluster might be down to one voter, because the leaving
+            // node could hold the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

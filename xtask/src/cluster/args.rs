@@ -186,7 +186,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// Combines the settings with a prepared image.
+    /// Builds the settings of the requested cluster, with `image` as the nodes' image.
     pub(crate) fn wanted(&self, cluster: &str, image: &Prepared) -> Wanted {
         self.of_image(cluster, (&image.tag, &image.key))
     }
@@ -248,7 +248,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "DIR")]
     #[arg(conflicts_with_all = ["no_agents", "insecure", "example", "no_wait"])]
     pub(crate) deploy: Option<PathBuf>,
-    /// The description of the example.
+    /// The description of the example that `--example` names.
     #[arg(skip)]
     pub(crate) described: Option<Example>,
     /// How many nodes to start at the same time

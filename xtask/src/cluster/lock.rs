@@ -91,9 +91,9 @@ pub(crate) fn lock(cluster: &str) -> anyhow::Result<Lock> {
     Ok(Lock { _file: file })
 }
 
-/// Waits for the lock that a process must hold while it chooses a cluster's subnet and ports. The
-/// chosen ports are not bound until the nodes start. Without this lock, two processes could
-/// therefore choose the same free ports.
+/// Waits for the lock that lets one process at a time choose a cluster's subnet and ports. The
+/// chosen ports are not bound until the nodes start. So without this lock, two processes could
+/// choose the same free ports.
 ///
 /// # Errors
 /// The lock file cannot be created.

@@ -2,7 +2,7 @@
 //!
 //! `plan` compares the requested cluster with the objects that exist, and plans the missing steps.
 //! The other modules run those steps. The labels on containers, networks and volumes are the only
-//! place where a cluster is recorded. Objects without our label are never changed.
+//! place where a cluster is recorded. Objects without the toolkit's label are never changed.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -44,7 +44,7 @@ pub(crate) struct Engine {
     context: Option<String>,
 }
 
-/// The engine behind the API.
+/// What implements the API: a container engine, or plain local processes.
 #[derive(Clone, Debug)]
 enum Backend {
     Docker(Docker),

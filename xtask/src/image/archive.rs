@@ -1,4 +1,4 @@
-//! Packs layers into an archive that the engine can load.
+//! Packs image layers into an archive that the container engine can load.
 //!
 //! The archive is meant for `docker load`. The alternative, `docker import`, would create a new
 //! image every time and leave the old one behind. Loading the same bytes always produces the same

@@ -114,8 +114,9 @@ async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), Str
         .args(["-o", &format!("Dir::State::Lists={}", work.join("lists").display())])
         .args(["-o", &format!("Dir::State::status={}", work.join("status").display())])
         .args(["-o", &format!("Dir::Cache={}", work.join("cache").display())])
-        // Do not let apt switch to its sandbox user, which cannot read our temporary folder. This
-        // is safe, because the folder contains nothing that needs protection.
+        // Do not let apt switch to its sandbox user, because that user cannot read the toolkit's
+        // temporary folder. Skipping the switch is safe, because the folder contains nothing that
+        // needs protection.
         .args(["-o", "APT::Sandbox::User="])
         .args(arguments)
         .current_dir(work.join("debs"));

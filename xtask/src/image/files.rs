@@ -237,7 +237,7 @@ impl Libraries {
         self.all_of(source, &needs)
     }
 
-    /// The files that were included since the last call.
+    /// Returns the files that were added to the image since the last call.
     fn take(&mut self) -> Entries {
         std::mem::take(&mut self.pending)
     }

@@ -1,10 +1,10 @@
 //! `cargo xtask image`: builds the container image of the nodes. It uses files on this machine, and
 //! needs no registry or Dockerfile.
 //!
-//! The image has two layers. The digest of both layers is called the image's key. The key also
-//! serves as the image's tag. The lower layer holds etcd, busybox and libraries, and the upper
-//! layer holds the agent. The inputs of the last build are recorded in the target folder, so
-//! checking an unchanged image costs only a few dozen `stat` calls.
+//! The image has two layers. The lower layer holds etcd, busybox and libraries. The upper layer
+//! holds the agent. The digest of both layers is called the image's key. The key also serves as the
+//! image's tag. The inputs of the last build are recorded in the target folder, so checking an
+//! unchanged image costs only a few dozen `stat` calls.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -58,7 +58,7 @@ struct Build {
     plan: bool,
 }
 
-/// An image that can be loaded into the engine.
+/// An image that can be loaded into a container engine or the local engine.
 pub(crate) struct Prepared {
     /// The digest of the image's layers.
     pub(crate) key: String,
@@ -69,7 +69,7 @@ pub(crate) struct Prepared {
     archive: Option<Vec<u8>>,
 }
 
-/// An image that the engine has.
+/// An image that is loaded into a container engine or the local engine.
 pub(crate) struct Loaded {
     /// Size in bytes.
     pub(crate) size: i64,
@@ -250,8 +250,8 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
     };
     engine.load_image(archive).await?;
     // Tag the image again, so that the engine records the time of tagging. `cluster gc` uses this
-    // timestamp to find old images. It cannot use the creation time, which is the same for all our
-    // images.
+    // timestamp to find old images. It cannot use the creation time, which is the same for all
+    // images that the toolkit builds.
     engine.tag_image(&image.tag, NODE_IMAGE, &image.key).await?;
     let size = engine.image_size(&image.tag).await?.unwrap_or_default();
     Ok(Loaded { size, fresh: true })
@@ -270,7 +270,7 @@ fn build(given: &Given, arch: &str) -> anyhow::Result<archive::Built> {
     Ok(built)
 }
 
-/// The address of the engine, for programs that cannot read Docker contexts.
+/// The address of the container engine, for programs that cannot read Docker contexts.
 pub(crate) fn engine_address() -> Option<String> {
     Endpoint::current().ok().map(|endpoint| endpoint.address().to_owned())
 }

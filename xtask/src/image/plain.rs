@@ -52,7 +52,7 @@ fn digest(given: &Given) -> anyhow::Result<String> {
     Ok(digest.finalize()[..6].iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Stores the programs for local nodes.
+/// Stores the agent and etcd programs that local nodes run.
 pub(super) async fn ensure(engine: &Engine, image: &Prepared) -> anyhow::Result<Loaded> {
     let labels = Labels::from([(super::IMAGE_KEY.to_owned(), image.key.clone())]);
     engine.store_programs(&image.tag, labels, &programs(&image.given))?;

@@ -1,4 +1,5 @@
-//! Finds the programs of a node: from a flag, a variable, `PATH`, or an earlier download.
+//! Finds the programs that a test node needs. Each comes from a flag, an environment variable,
+//! `PATH`, or an earlier download.
 
 use std::path::{Path, PathBuf};
 

@@ -39,7 +39,7 @@ impl Agent {
         }
     }
 
-    /// Makes the agent run this etcd.
+    /// Sets the etcd program that the agent runs.
     pub(crate) fn with_etcd(self, etcd: &Path) -> Agent {
         Agent { etcd: Some(etcd.to_owned()), ..self }
     }

@@ -19,7 +19,7 @@ pub(super) struct Kind {
     /// Whether the tests mostly wait for clusters. If so, more tests run at once than there are
     /// processors.
     pub(super) waits: bool,
-    /// The lane of this kind. It determines which other tests run at the same time.
+    /// The lane of this kind of tests. The lane determines which other tests run at the same time.
     pub(super) lane: Lane,
     /// Whether property tests are counted in a separate row.
     pub(super) properties: bool,

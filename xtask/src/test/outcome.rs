@@ -19,9 +19,9 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// Reads a summary line. There are three forms: libtest (`test result: ok. 3 passed; 0 failed; …`),
-/// the toolkit (`3 passed, 0 failed`), and the blocks of examples and chapters (`1 of 9 blocks
-/// drifted, 8 matched, …`).
+/// Reads a summary line. The line comes from libtest (`test result: ok. 3 passed; 0 failed; …`),
+/// from the toolkit (`3 passed, 0 failed`), or from checking the command blocks of examples and
+/// book chapters (`1 of 9 blocks drifted, 8 matched, …`).
 pub(super) fn counts_of_line(line: &str) -> Option<Counts> {
     let line = line.trim();
     if let Some(rest) = line.strip_prefix("test result: ") {

@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn leftover_process_does_not_block_the_run() {
-        // Exit only after the child has become `sleep`, so that its command line is known.
+        // The script exits only after its child process has executed `sleep`. This makes the
+        // child's command line predictable.
         let script = "sleep 1000 & until grep -q ^sleep /proc/$!/cmdline; do :; done; \
             echo failed; exit 3";
         let (ended, lines) = run_script(script, 100);

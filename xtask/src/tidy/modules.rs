@@ -36,7 +36,7 @@ pub(super) struct Row {
 
 impl Tables {
     /// Returns the table of modules for the crate that contains `path`: the agent or the toolkit.
-    /// Also returns the prefix of these modules' names in [`Tables::owners`].
+    /// Also returns the prefix that [`Tables::owners`] puts before that crate's module names.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }

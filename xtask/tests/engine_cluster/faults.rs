@@ -88,8 +88,8 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // The engine cannot reconnect a node that has routes from a partition. Create such a route, to
-    // test that the toolkit handles this case.
+    // A partition adds routes to a node, and the container engine cannot reconnect a node with such
+    // routes. Create such a route, to test that the toolkit handles this case.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
@@ -156,7 +156,7 @@ fn engine_timed_cut_ends_by_itself() {
         std::thread::sleep(delay);
         kill(Pid::from_raw(more.id() as i32), Signal::SIGINT).unwrap();
         if more.wait().unwrap().success() {
-            // The command had already finished.
+            // The command had already finished when the signal arrived.
             break;
         }
         assert_eq!(routes(&demo), cut, "the earlier state is restored, after {delay:?}");

@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use super::{ask, engine_there};
 
-/// A chapter with three blocks. The first fails if it runs twice, the second is edited, and the
-/// third removes the directory that the other two use.
+/// A chapter with three blocks. The first block fails if it runs twice. The test edits the second
+/// block. The third block removes the directory that the other two use.
 const CHAPTER: &str = r#"<!-- quorate: language = 1, nodes = 1, agent = "manual" -->
 # Served
 

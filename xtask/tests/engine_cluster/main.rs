@@ -41,7 +41,7 @@ mod worn;
 // `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-/// Sends one request to the engine. Returns the status and the JSON body.
+/// Sends one request to the container engine. Returns the status and the JSON body.
 fn ask(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Value)> {
     let (status, text) = ask_text(method, path, body)?;
     Ok((status, serde_json::from_str(&text).unwrap_or(Value::Null)))
@@ -66,7 +66,7 @@ fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Str
     Ok((status, body.to_owned()))
 }
 
-/// Whether an engine is available. Counts the skipped tests.
+/// Whether a container engine is available. Counts the skipped tests.
 fn engine_there(test: &str) -> bool {
     static SKIPPED: AtomicUsize = AtomicUsize::new(0);
     if matches!(ask("GET", "/version", &Value::Null), Ok((200, _))) {
@@ -393,8 +393,8 @@ fn engine_only_a_missing_node_is_created_again() {
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 204);
     let plan = demo.expect(0, &["up", "--plan"]);
     assert_eq!(plan.lines().count(), 1, "{plan}");
-    // Use `--no-wait` to avoid a wait: the cluster cannot replace h2's old etcd member until it has
-    // declared that member dead.
+    // Without `--no-wait`, `up` would wait until the cluster has declared h2's old etcd member
+    // dead. The cluster cannot replace that member sooner.
     demo.expect(0, &["up", "--no-wait"]);
     let after = ["h1", "h2", "h3"].map(started);
     assert_eq!((&after[0], &after[2]), (&before[0], &before[2]));

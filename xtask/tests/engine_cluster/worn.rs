@@ -127,7 +127,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("{restored} ms, {:?} after the kill and with the measurement", start.elapsed());
     assert!(restored < 2.0, "{restored}");
 
-    // The container that delays packets stops and starts together with its node.
+    // A helper container delays the packets. It stops and starts together with its node.
     demo.expect(0, &["kill", "h1"]);
     assert_eq!(holder(&demo), None);
     demo.expect(0, &["start", "h1"]);

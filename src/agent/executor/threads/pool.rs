@@ -64,7 +64,7 @@ struct Shared<T, S: 'static> {
 }
 
 struct State<T, S> {
-    /// Jobs that wait for a thread. Their number is limited, since a resource has one run at a
+    /// Jobs that wait for a thread. The queue is bounded, since a resource has only one run at a
     /// time.
     waiting: VecDeque<Numbered<T, S>>,
     /// The number of the newest job.
@@ -73,11 +73,11 @@ struct State<T, S> {
     /// When the first job with an unreported result began.
     first_began: Option<Instant>,
     threads: usize,
-    /// Threads that run a job.
+    /// How many threads are running a job.
     working: usize,
     /// How many threads are reporting results. They look for a job afterwards.
     reporting: usize,
-    /// Threads that sleep until they are woken, or that have just been started.
+    /// How many threads are sleeping until they are woken, or have just been started.
     idle: usize,
     /// Whether a waiting thread is monitoring the working threads for hangs.
     supervised: bool,
@@ -208,7 +208,7 @@ impl<T, S> State<T, S> {
         std::mem::take(&mut self.done)
     }
 
-    /// Threads that run a job or will do so soon.
+    /// How many threads are running a job or will run one soon.
     fn busy(&self) -> usize {
         self.working + self.reporting
     }
@@ -265,7 +265,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // The thread's cache, and the newest job that may use it.
+        // The thread's cache, and the number of the newest job that may use it.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
@@ -353,7 +353,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !limit.timed_out() || state.ended != before || state.waiting.is_empty() {
                 continue;
             }
-            // The working threads hang, so this thread reports the results of their earlier jobs.
+            // The working threads are hanging, so this thread reports the results of their earlier
+            // jobs.
             if state.first_began.is_some() {
                 state = self.report(state);
             }

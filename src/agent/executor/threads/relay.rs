@@ -87,7 +87,8 @@ impl<T: Send + 'static> LoopPoll for Shared<T> {
                 // Another thread is polling. It will see `has_news` and poll again.
                 Err(TryLockError::WouldBlock) => return,
             };
-            // Only the polling thread clears the flag. A later request causes another poll.
+            // Only the polling thread clears the flag. A request that arrives after this line
+            // causes another poll.
             self.has_news.store(false, Ordering::SeqCst);
             let task = lock(&self.task).clone();
             let (Some(running), Some(task)) = (future.as_mut(), task) else { return };

@@ -19,7 +19,7 @@ async fn next(receiver: &mut CommandEvents) -> WatchEvent {
     timeout(PATIENCE, receiver.recv()).await.unwrap()
 }
 
-/// How many events wait for the reader.
+/// How many events are queued and not yet read.
 fn left(receiver: &CommandEvents) -> usize {
     receiver.queue.lock().len()
 }

@@ -121,8 +121,8 @@ async fn link_that_replaces_a_directory_in_a_tree_is_not_followed() {
     scene.add(2, "marker").await;
     let before = kernel_watches(&scene.path("t"));
     assert!(before >= 2, "{before}");
-    // The watcher reads the events of the next three calls together. By then, the new directory has
-    // been replaced by a symbolic link.
+    // The watcher reads the events of the three file system calls below in one batch. By then, the
+    // new directory has been replaced by a symbolic link.
     for _ in 0..20 {
         fs::create_dir(scene.path("t/d")).unwrap();
         fs::remove_dir(scene.path("t/d")).unwrap();
@@ -223,7 +223,8 @@ async fn announced_move_is_reported_to_other_ids_only() {
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([2]));
     put().unwrap();
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([1, 2]), "the same name again");
-    // Another process moves the announced file elsewhere and puts its own file in place.
+    // Another process moves the announced temporary file away. It then writes its own file under
+    // the same temporary name, and renames that file into place.
     let stolen = || {
         fs::write(&temporary, "ours").unwrap();
         fs::rename(&temporary, &elsewhere).unwrap();

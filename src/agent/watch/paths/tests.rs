@@ -9,7 +9,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Directories with their inodes, and the watches that the kernel would have.
+/// A simulated file system: directories with their inodes, and the watches that the kernel would
+/// have.
 #[derive(Default)]
 struct World {
     registry: PathRegistry,
@@ -164,7 +165,7 @@ fn missing_path_is_found_when_it_appears() {
     assert_eq!(world.registry.watches(), 1);
     assert_eq!(world.registry.error(1), None);
     assert_eq!(world.mkdir("/a"), ids(&[1]));
-    // `mkdir -p` can create directories before the first one is watched.
+    // `mkdir -p` can create nested directories before their parent is watched.
     world.inodes += 1;
     world.dirs.insert("/a/b".into(), world.inodes);
     world.dirs.insert("/a/b/c".into(), world.inodes + 1);

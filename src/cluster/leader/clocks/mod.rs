@@ -37,9 +37,9 @@ const STRANGER: Duration = Duration::from_secs(60);
 pub struct Settings {
     /// How long a voter may be unreachable before it counts as dead.
     pub dead_after: Duration,
-    /// The desired size to use while no size is set in the store.
+    /// The desired cluster size, used while no size is set in the store.
     pub ideal: u16,
-    /// etcd itself checks membership changes too.
+    /// Whether etcd also runs its own check of membership changes (`--strict-reconfig-check`).
     pub strict: bool,
 }
 

@@ -131,7 +131,8 @@ fn look_at_silence(agent_alive: bool) -> Topology {
     seen
 }
 
-/// Checks once per second, and returns the time at which the last voter counts as dead.
+/// Returns the time at which the last voter counts as dead. The function checks this once per
+/// simulated second.
 fn death(seen: &Topology) -> Option<u64> {
     let mut clocks = clocks();
     (0..2_000).find(|n| clocks.observe(seen, seconds(*n)).voters[2].dead)

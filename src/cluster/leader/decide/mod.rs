@@ -26,7 +26,8 @@ pub struct Voter {
     pub host: String,
     /// The zone of the member's host, if any. Hosts in one zone can fail together.
     pub zone: Option<String>,
-    /// The voter reports the expected cluster ID and member ID, the leader and the current term.
+    /// The voter answers with the expected cluster ID and member ID. It also agrees with this host
+    /// on the leader and the term, and does not lag far behind.
     pub up: bool,
     /// The voter has been unreachable for longer than `--dead-after`. While the voter's agent still
     /// runs, the limit is ten times as long. A dead voter is never `up`.
@@ -34,8 +35,8 @@ pub struct Voter {
     /// The voter has asked to leave.
     pub leaving: bool,
     /// The voter was added manually, for example with `etcdctl`. A member that joins through an
-    /// agent has a nomination record and a generated name. A voter counts as manually added if both
-    /// have been missing for a whole minute.
+    /// agent has a nomination record and a generated name. A voter counts as manually added if it
+    /// has had neither such a record nor such a name for a whole minute.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,
@@ -57,8 +58,8 @@ pub struct Learner {
     /// The learner reports the expected cluster ID and member ID, and its log is close to the
     /// leader's.
     pub ready: bool,
-    /// The learner has been ready for long enough to get a vote. The wait is 10 s, and is skipped
-    /// if all voters are healthy or the controller has just started.
+    /// The learner has been ready for long enough to become a voter. The wait is 10 s, and is
+    /// skipped if all voters are healthy or the controller has just started.
     pub stable: bool,
     /// Why the learner cannot become a voter; `None` if it can.
     pub lost: Option<RemovalReason>,
@@ -80,8 +81,9 @@ pub enum RemovalReason {
 }
 
 impl RemovalReason {
-    /// Returns the reason as human-readable text. Do not reword the texts of [`Self::FAILURES`]:
-    /// they are stored with a change, and controllers of other versions compare them.
+    /// Returns the reason as human-readable text. Do not reword the texts of [`Self::FAILURES`].
+    /// They are stored in the record of a membership change, and controllers that run other
+    /// versions of quorate compare these texts.
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
@@ -152,9 +154,10 @@ pub struct DecisionInput {
     pub desired: u16,
     /// The minimum number of voters that must remain after a change; at least 1.
     pub floor: u16,
-    /// An even number of voters is allowed as well.
+    /// Whether the cluster may have an even number of voters.
     pub allow_even: bool,
-    /// etcd itself also checks membership changes, and rejects new members while a voter is down.
+    /// Whether etcd makes its own check of membership changes. If so, etcd rejects new members
+    /// while a voter is down.
     pub strict: bool,
     /// All voters.
     pub voters: Vec<Voter>,

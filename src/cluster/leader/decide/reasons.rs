@@ -1,4 +1,4 @@
-//! Explains why each host has to wait, in one sentence per host.
+//! Explains why hosts keep their present roles, in one sentence per host.
 
 use std::collections::HashMap;
 

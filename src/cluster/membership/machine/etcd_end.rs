@@ -81,8 +81,8 @@ impl Membership {
             // records are not written yet.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
-            // An existing member keeps its data and only restarts etcd. The wrong IDs may come from
-            // another etcd that listens on this host's port.
+            // An existing member keeps its data and only restarts etcd. If the IDs were wrong, they
+            // may have come from another etcd that listens on this host's port.
             _ => (Command::Say(Role::Blocked, why), Then::Again),
         };
         let mut all = vec![said];
@@ -102,7 +102,8 @@ impl Membership {
         now: Duration,
     ) -> Vec<Command> {
         let then = match self.stage {
-            // etcd can also fail in the stage `Spawning`, namely if the member's data are missing.
+            // etcd can fail as early as the stage `Spawning`. This happens if the member's data are
+            // missing.
             Stage::Spawning
             | Stage::Starting { .. }
             | Stage::Accepting { .. }
@@ -153,8 +154,8 @@ impl Membership {
             AfterExit::Rejoin(REMOVED) => {
                 (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
             }
-            // Ask for the removal of this member. Otherwise no other host could join until this
-            // host's attempt has timed out.
+            // Ask for the removal of this member. Otherwise other hosts could join only after this
+            // host's failed join has timed out.
             AfterExit::Rejoin(FAILED) => {
                 (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
             }

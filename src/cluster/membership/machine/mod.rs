@@ -25,10 +25,10 @@ pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. A person may solve the problem meanwhile.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The restart delay after a failure that needs an operator: its initial value, and how many times
-/// it doubles. The agent still retries, because disk space may be freed or the other members may
-/// regain a quorum. The delay becomes long enough for the controller to replace a member that keeps
-/// failing.
+/// The delay before etcd restarts after a failure that needs an operator. The values are the
+/// initial delay and how many times it doubles. The agent retries even after such a failure,
+/// because disk space may be freed or the other members may regain a quorum. The delay becomes long
+/// enough for the controller to replace a member that keeps failing.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// After a failed join, a host must wait before it can be nominated again. These are the first and
 /// the longest pause, in seconds.
@@ -88,7 +88,7 @@ pub(super) enum Stage {
     Clearing,
     Archiving(&'static str),
     GivingUp(&'static str),
-    /// Nothing more happens until a person acts.
+    /// The state machine does nothing more until an operator acts.
     Resting,
 }
 
@@ -235,7 +235,7 @@ impl Membership {
             Start::FoundAgain | Start::Spawn => self.run(now),
             Start::Archive => self.archive(REMOVED),
             Start::DiskLost | Start::FinishLeaving => self.give_up(DISK_LOST),
-            // The `Refuse…` variants never get here, since the agent exits first.
+            // The `Start::Refuse…` variants never reach this arm, since the agent exits first.
             _ => self.seek(),
         }
     }
@@ -248,8 +248,8 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // Spares are chosen by the age of their offers. After a failed join, the offer gets
-                // the current time, so that other spares are tried first.
+                // The controller prefers spares with older offers to run etcd. After a failed join,
+                // this host's offer gets the current time, so that other spares are tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),

@@ -92,8 +92,8 @@ impl Private {
             listen_peer: &[format!("unix://{PEER}")],
             client: &identity.client,
             peer: &identity.peer,
-            // Only this process talks to this etcd, so the revocation list and the check for member
-            // certificates are not needed.
+            // Only this process talks to this etcd. So etcd needs no revocation list, and need not
+            // check for member certificates.
             tls: files.as_ref(),
             revoked: None,
             members_only: false,

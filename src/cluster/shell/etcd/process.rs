@@ -30,8 +30,8 @@ use crate::cluster::membership::after_exit::Cause;
 pub const SUBCOMMAND: &str = "etcd-child";
 /// How many of the last log lines are kept, to find the cause of an exit.
 const LINES_KEPT: usize = 200;
-/// The size at which `etcd.log` becomes `etcd.log.1`. This size holds several days of an idle
-/// member's log, and needs little disk space.
+/// The size at which `etcd.log` is renamed to `etcd.log.1`. A file of this size holds several days
+/// of an idle member's log, and needs little disk space.
 const LOG_BYTES: u64 = 8 << 20;
 /// The minimum time between two log lines about the same kind of etcd error.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
@@ -147,8 +147,8 @@ async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, 
 /// Runs the program at `path` with `--version`.
 async fn asked(path: &Path, priority: Option<i32>) -> io::Result<Output> {
     let mut command = scrubbed(Command::new(path));
-    // Turn garbage collection off. It would take a quarter of the run time, and this short run does
-    // not need it.
+    // Turn off Go's garbage collection. It would take a quarter of the run time, and this short run
+    // does not need it.
     command.env("GOGC", "off").arg("--version").kill_on_drop(true);
     let streams = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let child = streams.spawn()?;
@@ -426,7 +426,8 @@ pub(crate) async fn end_orphans(data_dir: &Path) {
             );
             kill(Pid::from_raw(pid), signal).ok();
         }
-        // Poll, since the process is not our child. Waiting for its exit would need a pidfd.
+        // Poll, since the process is not a child of this agent. Waiting for its exit would need a
+        // pidfd.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

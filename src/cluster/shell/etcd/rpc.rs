@@ -116,7 +116,7 @@ impl Rpc {
     /// Returns the status of the member `id` through its peer port. etcd answers on this port even
     /// if it has not had a leader yet. The function asks for the member list first, to check that
     /// etcd has read its own membership from its log. etcd 3.4 panics if a status request arrives
-    /// earlier. From 3.6 on, the peer port serves only the member list.
+    /// before the membership has been read. From 3.6 on, the peer port serves only the member list.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {
@@ -208,7 +208,8 @@ impl Rpc {
         self.order(url, client.alarm(end, full, Some(options))).await.map(drop)
     }
 
-    /// Compacts the history before `revision`. The space is free when this returns.
+    /// Compacts the history before `revision`. When this function returns, the space used by that
+    /// history is free.
     pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         let options = CompactionOptions::new().with_physical();

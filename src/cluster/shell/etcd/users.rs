@@ -1,6 +1,6 @@
-//! Enables and disables authentication in etcd, and grants rights to hosts. Authentication requires
-//! a cluster with its own CA. With authentication, only `root` may change the membership. Without
-//! the CA, no agent could get a certificate for `root`.
+//! Enables and disables authentication in etcd, and grants rights to hosts. With authentication,
+//! only `root` may change the membership. An agent can get a certificate for `root` only from the
+//! cluster's own CA. So authentication requires a cluster with its own CA.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

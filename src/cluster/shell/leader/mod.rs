@@ -152,7 +152,7 @@ pub(super) async fn run(agent: Arc<Context>) {
 /// Runs the controller's checks while the local etcd serves clients. `written` is the explanation
 /// that this host last wrote to the store.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
-    // Connect only to our own etcd, since the controller runs on the leader's host.
+    // Connect only to the local etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));
     let own = Endpoints::with_access(url, Some(serving.cluster), true, access);
     let store = EtcdStore::new(Arc::clone(&own));
@@ -238,7 +238,7 @@ async fn look(
     let asked = agent.rpc.probe(&agent.own_url);
     let (own, found) = match memory.decides {
         // This member was the leader at the last check and probably still is. So read the records
-        // without waiting for its status.
+        // without waiting for the member's status.
         true => tokio::join!(asked, async { Some(records(store).await) }),
         false => {
             let own = asked.await;

@@ -1,6 +1,6 @@
 //! Frees space in etcd, as planned by [`crate::cluster::leader::space`]. The agent does this
-//! without claiming the controller role, because a full store would reject the claim. That is safe,
-//! because every step can be repeated.
+//! without claiming the controller role, because a full store would reject the claim. Skipping the
+//! claim is safe, because every step can be repeated.
 
 use std::time::{Duration, Instant};
 

@@ -139,7 +139,7 @@ pub(crate) fn stranger(agent: &Context) -> String {
     )
 }
 
-/// Adds our own etcd to the endpoints of the store.
+/// Adds this host's own etcd to the endpoints of the store.
 pub(crate) fn use_own(agent: &Context) {
     if !agent.endpoints.urls().contains(&agent.own_url) {
         agent.endpoints.add(&agent.own_url);

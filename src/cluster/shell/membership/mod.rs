@@ -32,7 +32,7 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// This host's claim to its name at the time when it offered to run etcd.
+    /// The name claim that this host held when it offered to run etcd.
     claim: Option<NameClaim>,
 }
 
@@ -112,17 +112,17 @@ struct MembershipRunner<'a> {
     work: Option<(Command, BoxFuture<'a, EventWithWords>)>,
     /// Completes when the etcd process exits.
     child: Option<BoxFuture<'a, Exit>>,
-    /// The next probe of our etcd, and its timing.
+    /// The next probe of this host's etcd, and the timing of the probes.
     look: Option<BoxFuture<'a, Option<MemberStatus>>>,
     pace: Option<ProbeTiming>,
-    /// The last answer of our etcd.
+    /// The last answer of this host's etcd to a probe.
     probe: Option<MemberStatus>,
     /// Waits for a nomination of this host that is newer than `revision`.
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// `held` is this host's claim to its name at the time when it offered to run etcd. `lost`
-    /// completes when that claim ends.
+    /// `held` is the name claim that this host held when it offered to run etcd. `lost` completes
+    /// when that claim ends.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }
@@ -166,7 +166,8 @@ impl<'a> MembershipRunner<'a> {
                 let tell = self.tell.clone();
                 Box::pin(async move {
                     let words = etcd::forgotten(agent, &tell).await;
-                    // Check again, since an operator may have restored the data during the wait.
+                    // Check etcd's data again, since an operator may have restored it during the
+                    // wait.
                     let gone = etcd::is_forgetful(agent);
                     let cause = if gone { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
                     EventWithWords::with(Event::ChildEnded { cause, others: true }, words)

@@ -6,8 +6,8 @@ use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
-/// If the URLs are unchanged, the function sends no request, because the other voters may have no
-/// quorum until this member starts.
+/// If the URLs are unchanged, the function sends no request. A request might go unanswered, because
+/// the other voters may have no quorum until this member starts.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

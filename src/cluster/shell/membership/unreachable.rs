@@ -41,8 +41,8 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     let mut clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
     let refused = || seeds.iter().zip(found).filter(|(_, found)| **found == ProbeResult::Refused);
-    // Suggest fixes for the two likely causes. A standalone agent does not listen for clients at
-    // all, and an agent in a cluster listens only on loopback by default.
+    // Suggest fixes for the two likely causes of a refused connection. A standalone agent does not
+    // listen for clients at all, and an agent in a cluster listens only on loopback by default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         clauses.push(
             "check that the agent on the seed host runs with --ideal-cluster-size and \
@@ -52,7 +52,8 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     } else if refused().next().is_some() {
         clauses.push("check that the agent on the seed host runs with --ideal-cluster-size".into());
     }
-    // If all hosts list each other as seeds, no host creates the cluster.
+    // Every seed refused the connection. Perhaps all hosts list each other as seeds, so that no
+    // host creates the cluster.
     if seeds.len() > 1 && refused().count() == seeds.len() {
         clauses.push("if there is no cluster yet, start one of the hosts without --seeds".into());
     }

@@ -1,5 +1,6 @@
 //! Updates the cluster's records after a recovery. Increases the epoch (the number of recoveries).
-//! Removes the claims to host names, and the records of old members and pending changes.
+//! Removes the claims to host names, the records of old members, and the records of pending
+//! changes.
 
 use std::sync::Arc;
 

@@ -15,8 +15,8 @@ use crate::cluster::shell::tls;
 use crate::cluster::state_folder::Phase;
 use crate::cluster::time;
 
-/// The etcd programs that can restore a snapshot, the newer one first. From 3.6 on, only `etcdutl`
-/// can.
+/// The etcd programs that can restore a snapshot, the newer one first. Since etcd 3.6, only
+/// `etcdutl` can restore one.
 const PROGRAMS: [&str; 2] = ["etcdutl", "etcdctl"];
 
 pub(super) async fn run(

@@ -132,7 +132,7 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
         {
             return Ok(RequestContext { seen: explanation.seen, records });
         }
-        // Detect an external etcd by the missing `size` record. The host that creates a cluster
+        // A missing `size` record shows that the etcd is external. The host that creates a cluster
         // writes `cluster` and `size` together. A client of an external etcd writes only `cluster`.
         if records.cluster.is_some() && records.size.is_none() {
             return Err(Answer::Refused(FOREIGN.into()));

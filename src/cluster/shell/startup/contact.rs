@@ -16,9 +16,9 @@ use crate::cluster::startup::{Contact, Listed};
 use crate::cluster::state_folder::StateIdentity;
 
 /// How long a restarting member waits for the other members to answer. The wait is short, because
-/// members without a quorum may not answer until this member runs. But the wait must be long enough
-/// to reach a healthy cluster on a slow network. Otherwise, a cloned machine would start etcd
-/// before it learns that its host name is in use.
+/// members without a quorum might not answer until this member runs. But the wait must be long
+/// enough to reach a healthy cluster on a slow network. Otherwise, a cloned machine would start
+/// etcd before it learns that its host name is in use.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
@@ -69,7 +69,7 @@ pub(crate) async fn make(
     }
     match contact? {
         // This member is missing from the member list, so the agent would archive its data. Before
-        // that, ask again and give every host enough time to answer.
+        // it does so, ask again and give every host enough time to answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }

@@ -134,8 +134,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if a seed's name wrongly resolves to this host and the host would therefore
-/// create a new cluster.
+/// Rejects the start if this host would create a new cluster only because a seed's name wrongly
+/// resolves to this host.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -342,8 +342,8 @@ fn reached_here(listen: &Listen) -> String {
     listen.client.first().map(here).unwrap_or_default()
 }
 
-/// Claims the name during the start, so that a name in use is rejected at once. If the store is too
-/// slow, a task claims the name later.
+/// Claims the host name at startup, so that the agent fails at once if the name is in use. If the
+/// store is too slow, a task claims the name later.
 async fn claim_early(agent: &Arc<Context>) -> Result<(), StartError> {
     let claimed = timeout(CLAIM, async {
         match steps::settle(agent).await {
@@ -381,8 +381,8 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
 }
 
 /// Runs the cluster tasks until a stop is requested, and then shuts them down. If a task ends
-/// unexpectedly, the agent restarts. An agent that has just started exits instead, since the task
-/// would fail again.
+/// unexpectedly, the agent restarts. If the agent has only just started, it exits instead, since
+/// the task would fail again.
 async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
     let began = Instant::now();
     let (mut loops, mut deciding, mut keeping) = begin(&agent, first);

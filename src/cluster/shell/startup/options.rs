@@ -7,7 +7,7 @@ use crate::cluster::tls::TlsFlags;
 /// Returns the given options, as a user types them. The token is left out, because it is secret and
 /// a later start does not need it.
 pub(crate) fn render(settings: &ClusterSettings) -> Vec<String> {
-    // This pattern has no `..`, so that a new option cannot be forgotten here.
+    // This pattern has no `..`, so the compiler reports any new option that is missing here.
     let ClusterSettings {
         seeds,
         client_urls,

@@ -144,7 +144,7 @@ fn describe(pid: u32, process: &Path) -> Option<Owner> {
     let groups = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
     let arguments = fs::read(process.join("cmdline")).unwrap_or_default();
     if arguments.is_empty() {
-        // The process is ending.
+        // An empty command line means that the process is exiting.
         return None;
     }
     let member = arguments

@@ -1,5 +1,6 @@
 //! Finds the seeds that refer to this host itself, so that all hosts can use the same list of
-//! seeds. A name that does not resolve counts as another host, which may start later.
+//! seeds. A name that does not resolve counts as the name of another host. That host may start
+//! later.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -80,8 +81,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
         listen.contains(at) || (listen.iter().any(everywhere) && is_here(at.ip()))
     };
     // A name counts as this host's own name only if it resolves to 127.0.1.1. A name that resolves
-    // to another loopback address may be a mistake. If the agent took such a seed for this host and
-    // dropped it, the agent might create a new cluster.
+    // to another loopback address may be a mistake. If the agent treated such a seed as this host,
+    // it would drop the seed and might create a new cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);
@@ -93,7 +94,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     }
 }
 
-/// Whether this host has the address. The test is a bind, which works only on local addresses.
+/// Whether this host has the address. The function tries to bind a socket to the address, since
+/// this works only for local addresses.
 fn is_here(address: IpAddr) -> bool {
     TcpListener::bind((address, 0)).is_ok()
 }

@@ -68,7 +68,8 @@ pub struct StateFolder {
 #[derive(Debug)]
 struct Taken {
     path: PathBuf,
-    /// The open lock file. The kernel releases the lock when the process ends, for whatever reason.
+    /// The open lock file. The kernel releases the lock when the process ends, no matter how it
+    /// ends.
     lock: File,
     /// The earlier content of the lock file; `None` if there was none.
     before: Option<Vec<u8>>,
@@ -145,7 +146,7 @@ impl StateFolder {
         self.keep_unless(|_, _| false)
     }
 
-    /// [`StateFolder::keep`] for a standalone agent. It skips the write and the fsync if
+    /// Like [`StateFolder::keep`], but for a standalone agent. It skips the write and the fsync if
     /// `identity.json` is unchanged. That is safe because no other host relies on the file.
     ///
     /// # Errors
@@ -382,7 +383,7 @@ const SHARED: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 /// The sticky bit, which shared directories such as `/tmp` have.
 const STICKY: u32 = 0o1000;
 
-/// Locks the directory, or returns an error that names the holder.
+/// Locks the directory, or returns an error that says who holds the lock.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
     // The loop repeats only if another agent has meanwhile failed to start and removed the lock
@@ -419,7 +420,7 @@ fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     }
 }
 
-/// The text of the lock file, which describes the holder.
+/// The text to write into the lock file. It describes the agent that holds the lock.
 fn holder(host: &HostName) -> String {
     let minutes = now_seconds() / 60;
     let (hour, minute) = (minutes / 60 % 24, minutes % 60);
@@ -497,7 +498,8 @@ pub(super) fn boot() -> String {
     id.trim().to_owned()
 }
 
-/// Replaces a file completely or not at all: write, fsync, rename, fsync of the directory.
+/// Replaces a file atomically. The function writes and syncs a temporary file, renames it, and then
+/// syncs the directory.
 ///
 /// # Errors
 /// A file system operation failed.

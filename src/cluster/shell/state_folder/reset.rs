@@ -14,7 +14,8 @@ use crate::ident::HostName;
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
 /// Files about other hosts: their exports, the pending removals of collected resources, and
-/// certificates. If these files stayed, the host would still trust all hosts of the old cluster.
+/// certificates. If a reset left these files in place, this host would still trust all hosts of the
+/// old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.

@@ -1,5 +1,5 @@
-//! The key of the certificate authority (CA). Every member has it, and voters issue certificates
-//! with it. A host that is no longer a member archives the key.
+//! The key of the certificate authority (CA). Every etcd member has the key, and voters use it to
+//! issue certificates. A host that is no longer a member archives the key.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -77,7 +77,7 @@ async fn enter(agent: &Context) {
     }
 }
 
-/// Asks the other members for the CA's key, or for the key of the next CA.
+/// Asks the other members for the key of the current CA, or of the CA that will replace it.
 pub(super) async fn ask_for_key(agent: &Context, of: Option<&str>) -> Result<Secret, String> {
     let request = KeyRequest { host: agent.tls.host.clone(), of: of.map(str::to_owned) };
     let grant: KeyGrant = renewal::anybody(agent, join::AUTHORITY, &request).await?;
@@ -91,8 +91,8 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
     prove(&material, &key, &tls.host)?;
     tls.set_key(key);
     tls.take(material);
-    // Reconnect to use the new `root` certificate, since a connection keeps the certificate that it
-    // was opened with.
+    // With the CA's key, this host now has a certificate for etcd's `root` user. Reconnect, since a
+    // connection keeps the certificate that it was opened with.
     agent.rpc.renew();
     agent.endpoints.reconnect();
     tls.save().map_err(|why| why.to_string())

@@ -125,8 +125,8 @@ pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> boo
     parsed.is_ok_and(|one| one.valid_dns_names().any(|known| known == name))
 }
 
-/// Whether the certificate's only DNS name is the identity name of `host`. `host` can also be a
-/// deployer.
+/// Whether the certificate's only DNS name is the identity name of `host`. `host` can also name a
+/// deployer: a machine that deploys without running an agent.
 pub(super) fn names_only(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().eq([name.as_str()]))

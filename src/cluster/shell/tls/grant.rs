@@ -54,9 +54,9 @@ impl Asker {
         if names::of_deployer(host).is_some() {
             // A deployer's certificate is for clients only, so the server name check below does not
             // work for it. Require instead that the deployer's name is the only name in the
-            // certificate. A voter that does not reserve deployer names could have put this name
-            // into a host's certificate. Such a certificate fails this check, because a host's
-            // certificate always contains other names too.
+            // certificate. A voter could have put the deployer's name into a host's certificate, if
+            // that voter does not reserve such names for deployers. Such a certificate fails this
+            // check, because a host's certificate always contains other names too.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -117,8 +117,8 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
     Ok(())
 }
 
-/// Returns the names that this token allows a host to share with other hosts. The token itself is
-/// checked later, before a certificate is issued.
+/// Returns the names that a host with this join token may share with other hosts. The token itself
+/// is checked later, before a certificate is issued.
 pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);
     let record: Option<TokenRecord> =
@@ -126,9 +126,9 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
     Ok(record.map(|record| record.shared).unwrap_or_default())
 }
 
-/// Rejects a certificate request that contains a name or address of another running host. The name
-/// or address is still allowed if the request comes from that address. It is also allowed if it is
-/// already in the sender's current certificate, or if an operator has allowed hosts to share it.
+/// Rejects a certificate request that contains a name or address of another running host. There are
+/// three exceptions: the request comes from that name or address, the sender's current certificate
+/// already contains it, or an operator has allowed hosts to share it.
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,

@@ -14,7 +14,7 @@ use crate::cluster::tls::{TlsError, names};
 
 /// A description of the trusted CA, for error messages.
 const TRUSTED: &str = "the join token";
-/// The pause before the next attempt with all seeds.
+/// The pause before this host asks all seeds again.
 const AGAIN: Duration = Duration::from_millis(250);
 
 impl Credentials {

@@ -278,7 +278,8 @@ impl Credentials {
 /// The files in `STATE/tls`. All have mode 0600, and the directory has 0700.
 const AUTHORITY_CERT: &str = "authority.crt";
 const AUTHORITY_KEY: &str = "authority.key";
-/// The archived CA key on a former member. It is used only if this host creates a new cluster.
+/// The CA key that this host archived when it stopped being a member. The key is used only if this
+/// host creates a new cluster.
 const FORMER_KEY: &str = "authority.key.former";
 /// The SHA-256 of each CA that was replaced while this host ran, one per line.
 const REPLACED: &str = "authorities.replaced";

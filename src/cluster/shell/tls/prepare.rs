@@ -219,12 +219,12 @@ fn issued(
     }
 }
 
-/// The first member creates the CA and its own certificate.
+/// The first member creates the CA and issues a certificate to itself.
 impl Credentials {
     pub(in crate::cluster::shell) fn found(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {
-            // On a former member, reuse the archived CA key.
+            // If this host was a member before, reuse the archived CA key.
             let former = read(self, FORMER_KEY)?.filter(|_| self.key().is_none());
             if let Some(key) = former.filter(|key| authority_key::issues(&material.authority, key))
             {

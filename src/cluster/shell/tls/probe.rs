@@ -41,8 +41,8 @@ pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
     timeout(HANDSHAKE, there).await.ok()?.ok()?;
     let fault = match (seed.tls, shown.material) {
         (true, Some(material)) => with_tls(seed, config::client(material).ok()?, shown).await,
-        // The URL has no TLS. Try a handshake anyway: any certificate error proves that the seed
-        // uses TLS.
+        // The seed's URL does not specify TLS. Try a handshake anyway: any certificate error proves
+        // that the seed uses TLS.
         (false, _) => {
             let nobody = check_nobody()?;
             match timeout(HANDSHAKE, handshake(seed, nobody)).await.ok()? {
@@ -147,7 +147,7 @@ pub(super) fn failed(error: io::Error) -> Failed {
     inner.map_or(Failed::Cut, |error| Failed::Tls(error.clone()))
 }
 
-/// Returns settings that trust no CA, so that every certificate causes an error.
+/// Returns a TLS client configuration that trusts no CA, so that every certificate causes an error.
 fn check_nobody() -> Option<ClientConfig> {
     let nobody = RootCertStore::empty();
     let builder = ClientConfig::builder_with_provider(check::provider());

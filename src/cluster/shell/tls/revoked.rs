@@ -1,4 +1,4 @@
-//! Writes the list of revoked certificates for etcd, which reads it at each handshake.
+//! Writes the list of revoked certificates. etcd reads this list at each TLS handshake.
 
 use std::io;
 use std::path::PathBuf;
@@ -87,8 +87,8 @@ pub(super) async fn follow(agent: &Arc<Context>) {
     }
 }
 
-/// Creates the list from the SHA-256 of each public key. The list is in DER format, the only format
-/// that etcd 3.6 reads.
+/// Creates the revocation list from the SHA-256 of each revoked public key. The list is in DER
+/// format, the only format that etcd 3.6 reads.
 fn list(signer: &Secret, keys: &[String], now: u64) -> Result<Vec<u8>, String> {
     let key = KeyPair::from_pem(signer.expose()).map_err(|why| why.to_string())?;
     let params = CertificateParams::new(Vec::new()).map_err(|why| why.to_string())?;

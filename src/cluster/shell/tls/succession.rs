@@ -168,7 +168,8 @@ fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
 pub(super) fn issuer(material: &Material) -> Result<String, String> {
     let issued = |one: &(String, String)| {
         let alone = Material { authority: one.1.clone(), own: material.own.clone() };
-        // The name does not matter here, since rustls checks the issuer before the name.
+        // The host name `localhost` does not matter here, since rustls checks the issuer before the
+        // name.
         !matches!(
             alone.check("localhost", now_seconds()),
             Err(check::Fault::Issuer | check::Fault::Other(_))

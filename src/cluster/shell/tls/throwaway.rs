@@ -1,5 +1,5 @@
-//! Short-lived certificates for an etcd that a recovery starts. If etcd authentication is enabled,
-//! the recovery needs them to connect as `root`.
+//! Short-lived certificates for the temporary etcd that runs during a recovery. If etcd
+//! authentication is enabled, the recovery needs these certificates to connect as `root`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -18,7 +18,7 @@ const LIFETIME: u64 = 24 * 3600;
 pub(in crate::cluster::shell) struct Throwaway {
     /// The URL at which etcd serves.
     pub(in crate::cluster::shell) url: String,
-    /// The files for etcd.
+    /// The TLS files for etcd.
     pub(in crate::cluster::shell) files: Files,
     /// Connects to this etcd as `root`.
     pub(in crate::cluster::shell) access: Arc<Access>,

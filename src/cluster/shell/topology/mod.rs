@@ -84,8 +84,8 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
 }
 
 /// Reads the state of the cluster through the local etcd. Returns `None` if the cluster has no
-/// records yet, or if our etcd does not answer. The caller must read `records` first. That read is
-/// linearizable, so afterwards the member list of the local etcd is up to date.
+/// records yet, or if the local etcd does not answer. The caller must read `records` first. That
+/// read is linearizable, so afterwards the member list of the local etcd is up to date.
 pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -> Option<Topology> {
     records.cluster.as_ref()?;
     let (cluster, members) = agent.rpc.members(&agent.own_url).await?;

@@ -30,8 +30,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// A status up to this age counts as current.
 const MOMENT: Duration = Duration::from_millis(200);
-/// Our member counts as removed once it is missing from this many member lists in a row. A single
-/// list may be outdated.
+/// This host's etcd member counts as removed once it is missing from this many member lists in a
+/// row. A single list may be outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.
@@ -41,7 +41,7 @@ pub(in crate::cluster::shell) enum NextLook {
     None,
     /// Within a second.
     Soon,
-    /// After a change in the store. The value is the time of the last probe.
+    /// The next probe follows a change in the store. The value is the time of the last probe.
     Rests(Instant),
 }
 
@@ -128,7 +128,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Lists the members through the store's connection, since a new connection would cost a handshake.
+/// Lists the members over the existing connection to the store, since a new connection would cost a
+/// handshake.
 async fn meet(agent: &Context) -> Option<Vec<Member>> {
     let bound = timeout(PROBE, agent.endpoints.acquire()).await.ok()?;
     rpc::listed(bound.client()).await.map(|(_, members)| members)

@@ -1,4 +1,4 @@
-//! Tests edges of rules, expected numbers of exports, and `gather`.
+//! Tests three features of collect rules: edges, the expected number of exports, and `gather`.
 
 use std::time::Duration;
 

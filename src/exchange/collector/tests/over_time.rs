@@ -498,7 +498,7 @@ fn edited_file_ends_every_wait_at_once() {
     let found = agent.at(2);
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
     assert_eq!((found.is_waiting, found.next_look), (false, None));
-    // A change of the site settings also ends the wait.
+    // A change of the site data, such as a new host, also ends the rule's wait.
     agent.hears(&[("a", "/a")]);
     assert_eq!(ids(&agent.at(3)), ["file[a]", "file[b]"], "the rule waits");
     agent.site.hosts.insert(host("web9"), HostInfo::default());

@@ -1,4 +1,4 @@
-//! Tests how a rule rewrites an export.
+//! Tests how a collect rule rewrites an export.
 
 use super::*;
 
@@ -83,7 +83,8 @@ fn setuid_mode_needs_consent() {
          applied (rule r)";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
-    // A literal value in the rule needs no `allow` entry, but a value from a label does.
+    // A setuid mode needs no `allow` entry if the rule sets it literally. It needs one if the mode
+    // comes from a label.
     assert_eq!(ids(&files(vec![setid()], &["set: {mode: \"4755\"}"]).run()), ["file[a]"]);
     let labelled = export("web1", "file[a]", &[("m", "4755")], &[("path", "/etc/a")]);
     let found = files(vec![labelled], &["rule: r, set: {mode: \"{{ labels.m }}\"}"]).run();

@@ -63,8 +63,8 @@ pub struct StoredExports {
     /// For each body digest, the indexes of the pieces that are in the store. A body holds large
     /// fields that are stored separately.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The export lifetimes that have not expired. A lifetime is the number of seconds for which
-    /// exports stay live after the host has gone offline.
+    /// The lifetimes of this host's exports, except those that have expired. A lifetime is the
+    /// number of seconds for which exports stay live after the host has gone offline.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -266,7 +266,7 @@ struct Written {
 pub(super) struct Writer<'a> {
     own: &'a StoredExports,
     session: &'a Session,
-    /// The generation (version number) of the export set currently used by collecting hosts.
+    /// The generation (version number) of the exports that collecting hosts currently use.
     closed: u64,
     /// The generation that the newly written records get.
     generation: u64,

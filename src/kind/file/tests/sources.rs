@@ -1,5 +1,5 @@
-//! Tests copies, trees, fragments and links on a real file system. Also tests sources that cannot
-//! be copied.
+//! Tests of copies, trees, fragments and links on a real file system. Also tests sources that
+//! cannot be copied.
 
 use super::*;
 

@@ -14,7 +14,8 @@ fn in_pieces(text: &str, size: usize) -> Option<(Program, Seams)> {
     join(parts?)
 }
 
-/// The number of pieces, or `None` if the text must be read as a whole.
+/// Checks that reading in pieces gives the same result as reading the whole text. Returns the
+/// number of pieces, or `None` if the text must be read as a whole.
 fn compared(text: &str, size: usize) -> Result<Option<usize>, String> {
     let Some((program, seams)) = in_pieces(text, size) else { return Ok(None) };
     let (whole, found, whole_seams) = parse_to_edit(text);

@@ -6,8 +6,8 @@ use proptest::sample::select;
 use crate::yaml::Findings;
 use crate::yaml::tree::parser::{parsed_document, plain_document};
 
-/// Whether the simple parser accepts the text. Both parsers must then return the same result,
-/// including all positions.
+/// Whether the simple parser accepts the text. If it does, the YAML parser must return the same
+/// result, including all positions.
 fn is_taken(text: &str) -> bool {
     let Some(plain) = plain_document(text) else { return false };
     let mut sink = Findings::default();

@@ -7,7 +7,7 @@ use crate::processes::hosts::{Host, form, script, serving};
 use crate::processes::until;
 use crate::random::Dice;
 
-/// The numbers of hosts and of voters in a larger cluster.
+/// The number of hosts and the number of voters in the cluster that `crowd` measures.
 const CROWD: (usize, usize) = (20, 5);
 /// The longest pause between two starts when hosts start in random order, in milliseconds.
 const APART: u64 = 1_500;

@@ -38,8 +38,9 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Leave, Fault::Stop, Fault::Freeze];
-/// Minimum time between two kills of etcd. After five exits of its etcd, an agent waits a long time
-/// before the next restart. It resets that count only when etcd has been healthy for a minute.
+/// Minimum time between two kills of etcd. Once etcd has exited five times, its agent waits a long
+/// time before restarting it. The agent resets the count of exits only after etcd has been healthy
+/// for a minute.
 const ETCD_EVERY: Duration = Duration::from_secs(90);
 
 /// Runs the cluster; fails if memory, open files or history grew.

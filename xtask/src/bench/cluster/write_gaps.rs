@@ -15,7 +15,7 @@ const EVERY: Duration = Duration::from_millis(5);
 const LOST: Duration = Duration::from_secs(30);
 
 /// Runs `work` while a client writes. The client uses the same host as long as that host answers.
-/// Also returns the longest gap between two writes.
+/// Returns the result of `work` and the longest gap between two writes.
 pub(super) fn beside<T>(
     members: &[Gateway],
     work: impl FnOnce() -> anyhow::Result<T>,

@@ -109,8 +109,8 @@ impl Client {
         self.0.ask("/v3/kv/txn", &json!({"success": puts}), PATIENCE).map(drop)
     }
 
-    /// Watches a prefix and reports when each change arrives. With `file`, the watcher first writes
-    /// the change into that file.
+    /// Watches a prefix and reports when each change arrives. If `file` is given, the watcher
+    /// writes each change into that file before reporting it.
     pub(super) fn watch(
         &self,
         prefix: &str,

@@ -1,5 +1,6 @@
-//! Measures a single change while a thousand hosts have ten thousand exports in total. Also
-//! measures the traffic while nothing changes.
+//! Measures how long a change to one export takes to reach the collecting hosts. The cluster has a
+//! thousand hosts with ten thousand exports in total. Also measures the traffic while nothing
+//! changes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -104,7 +105,8 @@ fn idle(members: &Members, count: usize) -> anyhow::Result<Row> {
     Ok(Row { scenario: "G14 idle", n: count, unit: "messages", ours, also, ..Row::default() })
 }
 
-/// Changes one export several times; returns how long each collecting host took.
+/// Changes one export several times. Returns how long each collecting host took to apply each
+/// change.
 fn changes(
     members: &Members,
     host: &mut Simulated,

@@ -168,7 +168,8 @@ pub(super) fn react(
     Ok(rows)
 }
 
-/// Two sizes in KiB: the memory of a converged agent with `n` files, and the agent's graph file.
+/// Returns two sizes in KiB: the memory use of a converged agent that manages `n` files, and the
+/// size of its graph file.
 fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<[f64; 2]> {
     fs::create_dir_all(folder).context("cannot make a folder")?;
     let mut kept = Kept::start(agent, folder, n, "")?;

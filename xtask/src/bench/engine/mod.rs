@@ -76,7 +76,7 @@ struct Plan {
     peers: Vec<Tool>,
     options: Options,
     sizes: Vec<usize>,
-    /// How many repairs and reactions are measured.
+    /// How many times a file repair (S7) or a reaction time (S8) is measured.
     rounds: u32,
     /// The folder for all files of this run.
     folder: PathBuf,

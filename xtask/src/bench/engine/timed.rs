@@ -119,7 +119,7 @@ fn busy_ticks(stat: &str) -> Option<u64> {
 }
 
 fn busy_since(before: u64) -> anyhow::Result<Duration> {
-    // The kernel counts hundredths of a second on all architectures that we support.
+    // `/proc/stat` counts in hundredths of a second on all architectures that quorate supports.
     Ok(Duration::from_millis(busy()?.saturating_sub(before) * 10))
 }
 

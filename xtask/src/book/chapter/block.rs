@@ -11,7 +11,8 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// The file name without `.md`, or the name of the example. The record file has the same name.
+    /// The file name without `.md`, or the name of the example. The file with the chapter's
+    /// recorded output has the same name.
     pub(crate) name: String,
     /// The nodes, time and machine features that the chapter needs.
     pub(crate) header: Header,
@@ -41,8 +42,8 @@ pub(crate) struct Block {
     pub(crate) span: (usize, usize),
     /// The language after the opening fence, such as `console`.
     pub(crate) language: String,
-    /// The `id` attribute, which identifies the block's record. It is optional for hidden blocks,
-    /// file blocks and blocks that run nothing.
+    /// The `id` attribute, which identifies the block's recorded output. The attribute is optional
+    /// for hidden blocks, file blocks and blocks that run nothing.
     pub(crate) id: Option<String>,
     /// SHA-256 of the whole code block, including the fence lines.
     pub(crate) digest: String,
@@ -147,8 +148,8 @@ pub(crate) enum Mode {
     /// Starts a background command with this name. The expected lines must match the start of its
     /// output.
     Start(String),
-    /// Sends a signal to a background command and shows the rest of its output. The block that
-    /// started the command shows the first part.
+    /// Sends a signal to a background command and shows the rest of its output. The first part of
+    /// the output appears in the block that started the command.
     Stop {
         /// The name that `bg=` gave to the background command.
         name: String,

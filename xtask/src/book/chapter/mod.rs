@@ -110,7 +110,8 @@ fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
     problems
 }
 
-/// Reports block IDs that occur more than once in the book. Each ID must identify a single record.
+/// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
+/// output of a single block.
 pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
     let mut seen: BTreeMap<&str, &At> = BTreeMap::new();
     let mut problems = Vec::new();

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The browser reads messages from file descriptor 3 and writes them to file descriptor 4.
 const PIPES: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null";
 /// The browser's flags. Nodes and CI run as root, and Chromium does not support its sandbox for
-/// root. Disabling the sandbox is safe, because the pages are our own.
+/// root. Disabling the sandbox is safe, because the browser opens only the pages of this book.
 const FLAGS: [&str; 11] = [
     "--headless",
     "--remote-debugging-pipe",

@@ -27,7 +27,7 @@ struct Text {
     text: String,
 }
 
-/// Compares a page with the record and the files of its chapter, and returns the differences.
+/// Compares a page with its chapter's recorded output and files, and returns the differences.
 pub(crate) fn differing(
     chapter: &Chapter,
     record: &ChapterRecord,
@@ -55,7 +55,8 @@ pub(crate) fn differing(
         if let Some(what) = unlike(wanted, there) {
             found.push(format!("block {} ({}) {what}", block.label(), block.at));
         }
-        // Allow `[..]` if the record contains it, because the program then really printed it.
+        // Allow `[..]` if the recorded output contains it. In that case, the program really printed
+        // `[..]`.
         let printed = wanted.text.contains(WILDCARD);
         if matches!(block.action, Action::Console(_)) && there.text.contains(WILDCARD) && !printed {
             found.push(format!("block {} ({}) shows {WILDCARD}", block.label(), block.at));
@@ -150,7 +151,7 @@ fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
     (place, lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Whether a picture or a table shows everything in its record. True for all other blocks.
+/// Whether a picture or a table shows all of its recorded output. True for all other blocks.
 fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
     let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
     let inside = |end: &str| {

@@ -110,7 +110,7 @@ impl Verbs {
         }
     }
 
-    /// Whether no subcommands were read.
+    /// Whether the tree has no subcommands.
     pub(crate) fn is_empty(&self) -> bool {
         self.below.is_empty()
     }

@@ -131,7 +131,8 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
                 y(lane)
             ),
             None => {
-                // Write the label towards the middle, so that it stays inside the picture.
+                // Put the label on the side that faces the middle of the picture, so that the label
+                // is not cut off.
                 let (anchor, gap) = if x > WIDTH / 2.0 { ("end", -4.0) } else { ("start", 4.0) };
                 write!(
                     svg,

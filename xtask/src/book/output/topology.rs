@@ -146,7 +146,7 @@ fn read(lines: &[String]) -> Vec<Node> {
 const CENTRE: f64 = 200.0;
 /// Distance of the nodes from the centre.
 const RADIUS: f64 = 130.0;
-/// Size of a node.
+/// Radius of a node's circle.
 const DISC: f64 = 34.0;
 
 /// Renders recorded lines as SVG. The output is deterministic, and the page's style sheet sets its

@@ -1,4 +1,4 @@
-//! Turns a chapter and its record into the page that readers see.
+//! Turns a chapter and its recorded output into the page that readers see.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) files: &'a BTreeMap<String, FileRecord>,
     /// The redaction rules, used to highlight placeholders.
     pub(crate) rules: &'a Rules,
-    /// The last full run, if it used these records and this commit.
+    /// The last full run of the book, if that run used the current records and the current commit.
     pub(crate) stamp: Option<&'a Stamp>,
 }
 

@@ -120,8 +120,8 @@ pub(crate) fn record(
                 rules: seen.rules.iter().cloned().collect(),
                 steps: seen.steps.clone(),
             }),
-            // The block was not run this time. Its record stays, and `verify` reports it if it is
-            // wrong.
+            // The block was not run this time. Its record stays. If that record is wrong, `verify`
+            // reports it.
             (None, None) => blocks.extend(before.cloned()),
         }
     }

@@ -1,4 +1,5 @@
-//! Compares output with the expected text of a chapter and with its record.
+//! Compares the output of a chapter's blocks with the expected text in the chapter and with the
+//! recorded output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -153,8 +154,8 @@ fn difference(
     (first.map_or(step.line, |at| step.first + at), diff)
 }
 
-/// Compares a chapter and its files with the records. A build fails if there is any difference.
-/// `files` are the current texts.
+/// Compares a chapter and its files with the records. Building the book fails if there is any
+/// difference. `files` holds the current text of each file.
 pub(crate) fn records(
     chapter: &Chapter,
     record: &ChapterRecord,

@@ -1,4 +1,5 @@
-//! The recorded output of each block, checked in as `book/verified/CHAPTER.json`.
+//! The recorded output of each code block in the book. The records are checked in as
+//! `book/verified/CHAPTER.json`.
 //!
 //! A record holds no dates, hosts, durations or program digests, because those change with each
 //! run. Keep the struct fields in this file in alphabetical order, because the JSON keys are
@@ -72,7 +73,7 @@ pub(crate) struct StepRecord {
     pub(crate) lines: Vec<String>,
 }
 
-/// A file at the time of the recording.
+/// The content of a file at the time when the chapter's output was recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FileRecord {

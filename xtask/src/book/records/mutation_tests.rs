@@ -271,8 +271,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     assert_eq!(reported.len(), CHANGES);
 }
 
-/// Ten more kinds of changes. Each function makes one change and returns a description of it. The
-/// function panics if the change is not reported.
+/// Ten more kinds of changes to chapters and their records. Each function makes one change and
+/// returns a description of it. The function panics if the book's checks do not report the change.
 mod afterwards {
     use super::*;
     use crate::book::checks::links;

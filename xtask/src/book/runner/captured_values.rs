@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// A command for a node's shell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// Lines that set variables, each with a newline.
+    /// Shell lines that set variables. Each line ends with a newline.
     pub(crate) before: String,
     /// The command.
     pub(crate) text: String,

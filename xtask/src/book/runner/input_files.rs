@@ -15,8 +15,8 @@ use crate::book::chapter::block::{Action, Chapter, Place};
 /// Flags whose value is a file or folder that the command writes.
 const WRITTEN: [&str; 5] = ["--out", "--junit", "--pictures", "--history", "--report"];
 
-/// The arguments of `host` blocks that may be input paths. Excludes files that were written by an
-/// earlier command of the chapter.
+/// Returns the arguments that may be input paths, from the chapter's `host` blocks. Excludes files
+/// that were written by an earlier command of the chapter.
 fn named(chapter: &Chapter) -> BTreeSet<String> {
     let (mut read, mut written) = (BTreeSet::new(), BTreeSet::new());
     for block in chapter.blocks.iter().filter(|block| block.place == Place::Host) {
@@ -130,7 +130,8 @@ mod tests {
             let chapter = host(&[command]);
             let before = digests(&chapter, folder.path());
             assert_eq!(before.len(), 1, "{command}: {before:?}");
-            // The new text has the same length, so only its bytes differ.
+            // The new text has the same length as the old text, so the file size does not reveal
+            // the change.
             write(changed, "two");
             assert_ne!(digests(&chapter, folder.path()), before, "{command}");
             write(changed, "one");

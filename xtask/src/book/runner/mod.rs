@@ -49,7 +49,7 @@ pub(crate) struct Run<'a> {
     pub(crate) rules: &'a Rules,
     /// Reads a file of the repository.
     pub(crate) read: &'a dyn Fn(&str) -> io::Result<String>,
-    /// Whether to continue after a difference.
+    /// Whether to continue after a block's output differs from the chapter's text.
     pub(crate) keep_going: bool,
     /// Positions of the blocks to compare. Earlier blocks run without a comparison. Later ones do
     /// not run.
@@ -404,8 +404,8 @@ impl Player<'_> {
         self.nodes(block).into_iter().map(ask).collect()
     }
 
-    /// Describes the cluster's topology for the record. Waits until the topology has been stable
-    /// for [`SETTLED`]. The wait lasts at most [`UNSETTLED`].
+    /// Describes the cluster's topology as text lines for the book to record. Waits until the
+    /// topology has been stable for [`SETTLED`]. The wait lasts at most [`UNSETTLED`].
     fn settled(&self, block: &Block) -> Vec<String> {
         let look = || topology::describe(&self.statuses(block));
         let mut lines = look();
@@ -457,8 +457,8 @@ impl Player<'_> {
     }
 }
 
-/// The shell script for a node. It joins, separates or drops standard error, as the block
-/// specifies.
+/// The shell script for a node. As the block specifies, the script merges stderr into stdout, keeps
+/// it separate, or drops it.
 fn script(streams: Stderr, command: &str) -> String {
     let plain = format!("cd {HOME} && {command}");
     match streams {

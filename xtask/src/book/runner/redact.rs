@@ -1,5 +1,5 @@
-//! Puts placeholders in place of values that change with each run, so that the remaining text can
-//! be compared.
+//! Replaces values that change with each run by placeholders. The remaining text can then be
+//! compared.
 //!
 //! Within a chapter, the same value always gets the same placeholder, such as `[ID1]`. Placeholders
 //! are never redacted again. Rules are applied to a line until none of them matches.

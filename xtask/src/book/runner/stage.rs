@@ -54,7 +54,7 @@ pub(crate) trait Stage: Sync {
 /// A cluster of real nodes. It is removed when this value is dropped or a signal stops the process.
 pub(crate) struct Real {
     lab: Lab,
-    /// The folder of the project, where host blocks run.
+    /// The folder of the project. A chapter's `host` blocks run there.
     root: PathBuf,
     /// The address prefix of the nodes, such as `10.91.7.`. If the runner creates the cluster, the
     /// prefix is known immediately. Otherwise, the prefix is read from the output of the first

@@ -24,8 +24,8 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// A substring that selects commands, paired with the results for successive calls of those
-/// commands.
+/// A substring and a list of results. Commands that contain the substring get these results, one
+/// per call.
 type Answers = (String, Vec<(i64, String)>);
 
 /// A fake cluster that logs all commands and returns prepared results in order. The last result is

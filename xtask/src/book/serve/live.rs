@@ -1,10 +1,10 @@
 //! `book serve --live`: runs changed blocks and shows their output while an author writes a
 //! chapter.
 //!
-//! After an edit, the chapter runs from the first changed block. This needs a cluster that has run
-//! only the earlier blocks. The server prepares such a cluster after each run, because the author
-//! usually edits the same block again. Output that matches the chapter is recorded and shown. A
-//! difference is reported on the terminal.
+//! After an edit, the chapter runs from the first changed block. Such a run needs a cluster on
+//! which only the earlier blocks have run. The server prepares such a cluster after each run,
+//! because the author usually edits the same block again. Output that matches the chapter is
+//! recorded and shown. A difference is reported on the terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -63,7 +63,7 @@ fn watch(library: &Library) -> anyhow::Result<Inotify> {
     Ok(changes)
 }
 
-/// A page as it was in its last run, and the files that it shows.
+/// A page as it was when its blocks last ran, and the files that the page shows.
 type Text = (Page, Files);
 
 fn texts(library: &Library, pages: Vec<Page>) -> Vec<Text> {
@@ -258,8 +258,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // A signal starts the removal of the nodes. In that case, stop here, so that their output
-        // is not recorded.
+        // If this process has received a signal, the nodes are being removed. In that case, stop
+        // here, so that their output is not recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }

@@ -84,7 +84,8 @@ pub(crate) struct Played {
     pub(crate) page: Page,
     /// The output of the chapter's blocks.
     pub(crate) outcome: Outcome,
-    /// All differences from the text and from the records.
+    /// All differences that were found: output that differs from the chapter's text or records, and
+    /// blocks or files that have changed since the recording.
     pub(crate) drifts: Vec<Drift>,
     /// Whether the chapter was skipped because it passed before and has not changed.
     pub(crate) known: bool,

@@ -7,8 +7,8 @@ use super::{Options, Played};
 use crate::book::library::Page;
 use crate::book::records::compare::Drift;
 
-/// Reports a chapter's error as a difference if `--keep-going` or `--again` is set. This lets the
-/// other chapters run. `logs` is the folder for the logs of the chapter's nodes.
+/// If `--keep-going` or `--again` is set, reports a chapter's error as a difference, so that the
+/// other chapters still run. `logs` is the folder for the logs of the chapter's nodes.
 pub(crate) fn playable(
     page: &Page,
     logs: &Path,

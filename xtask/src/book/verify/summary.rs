@@ -12,8 +12,8 @@ use crate::book::records::compare::Drift;
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that differ from the chapter's text, from their record, or from the file that they
-    /// show.
+    /// Blocks that differ from the chapter's text, from their recorded output, or from the file
+    /// that they show.
     drifted: usize,
     /// Blocks that ran without a difference.
     matched: usize,
@@ -50,7 +50,7 @@ fn is_of(drift: &Drift, block: &Block) -> bool {
         || drift.label == format!("file shown at {}", block.at)
 }
 
-/// Prints the results as text or JSON. Returns whether all blocks passed. `second` are the names of
+/// Prints the results as text or JSON. Returns whether all blocks passed. `second` lists the
 /// chapters that needed a second try.
 pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duration) -> bool {
     let drifted: Vec<&Drift> = all.iter().flat_map(|one| &one.drifts).collect();

@@ -24,7 +24,7 @@ pub(crate) struct Output {
     pub(crate) lines: Vec<String>,
     /// Whether the timeout expired. In that case, all processes of the command have been killed.
     pub(crate) timed_out: bool,
-    /// Time from the request to the last byte.
+    /// Time from sending the command to receiving the last byte of its output.
     pub(crate) elapsed: Duration,
 }
 

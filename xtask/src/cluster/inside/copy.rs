@@ -121,8 +121,8 @@ async fn into_folder(
 
 type File = (String, Vec<u8>, u32);
 
-/// Reads the files below a local path, and gives each its destination path in the node. If `to`
-/// ends in `/`, the name of `from` is appended to it.
+/// Reads the files below a local path. Each file gets a destination path in the node. If `to` ends
+/// in `/`, the name of `from` is appended to it.
 fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let missing = |e: std::io::Error, path: &Path| {
         Exit::error(Exit::FAILED, format!("{}: {e}", path.display()))

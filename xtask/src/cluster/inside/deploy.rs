@@ -25,8 +25,8 @@ const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
 /// Maximum size of a directory that is copied to a node. This maximum is higher than the size limit
-/// of a deploy. A directory whose size is between the two limits therefore still reaches `quorate
-/// deploy`, which reports the files that are too large.
+/// of a deploy. So the toolkit still copies a directory that is somewhat too large, and `quorate
+/// deploy` can then report the largest files.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A directory that has been read into memory, to be copied to a node.

@@ -35,7 +35,7 @@ pub(crate) struct What<'a> {
     pub(crate) since: Option<Duration>,
     /// Only lines that match this expression.
     pub(crate) only: Option<&'a regex::Regex>,
-    /// Print the engine's time stamp before each line.
+    /// Print the container engine's time stamp before each line.
     pub(crate) utc: bool,
     /// Print no colours, even on a terminal.
     pub(crate) plain: bool,
@@ -95,8 +95,8 @@ async fn read(
 ) -> Answer<()> {
     let mut last = String::new();
     loop {
-        // The engine accepts `since` only in whole seconds, so a new request returns some lines a
-        // second time. Skip the repeated lines.
+        // The container engine accepts `since` only in whole seconds, so a new request returns some
+        // lines a second time. Skip the repeated lines.
         let known = std::mem::take(&mut last);
         let mut lines = std::pin::pin!(engine.logs(id, follow, since));
         while let Some(line) = lines.next().await {
@@ -182,8 +182,8 @@ async fn merge(
     Ok(())
 }
 
-/// Formats a time stamp with exactly three decimals. The engine's time stamps vary in length, and
-/// would otherwise misalign the columns.
+/// Formats a time stamp with exactly three decimals. The container engine's time stamps vary in
+/// length, and would otherwise misalign the columns.
 fn whole(stamp: &str) -> String {
     let (seconds, fraction) = stamp.trim_end_matches('Z').split_once('.').unwrap_or((stamp, ""));
     let fraction: String = fraction.chars().take(3).collect();

@@ -1,8 +1,8 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: cuts the network between nodes.
 //!
 //! A cut is a route that blocks the packets from one node to another. A node loses its routes at
-//! each start. Each cut is therefore recorded before it is applied, so that it can be restored
-//! after a restart. The command reports a cut only after a probe has confirmed it.
+//! each start. To restore the cuts after a restart, the toolkit records each cut before applying
+//! it. The command reports a cut only after a probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -138,7 +138,7 @@ impl<'a> Scene<'a> {
             return Ok(());
         }
         if self.engine.is_local() && !wanted.iter().any(|cut| cut.node == node) {
-            // Nodes that are plain processes cannot have cuts, so there is nothing to undo.
+            // Nodes that are plain processes cannot have network cuts, so there is nothing to undo.
             return Ok(());
         }
         let host = names::node(node);

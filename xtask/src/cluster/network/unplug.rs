@@ -74,7 +74,7 @@ impl Scene<'_> {
         };
         let nodes = cuts::alone(pairs, sides, &self.numbers())?;
         let (held, _) = self.cuts();
-        // If a node is already unplugged, keep the existing record of its cut.
+        // If a node is already unplugged, keep the existing record of that network cut.
         let there = |node: &u8| held.iter().any(|cut| (cut.node, cut.peer) == (*node, *node));
         let new: BTreeSet<Cut> =
             nodes.iter().filter(|node| !there(node)).map(|node| cut((*node, *node))).collect();
@@ -133,7 +133,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Reconnects the nodes that these cuts unplugged. Returns their names.
+    /// Reconnects the nodes that were unplugged by these network cuts. Returns their names.
     pub(crate) async fn plug_in(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<Vec<String>> {
         let mut hosts = Vec::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {
@@ -141,8 +141,8 @@ impl Scene<'_> {
             if let Some(node) = self.node(cut.node)
                 && !self.engine.plugged(&node.id).await?
             {
-                // First remove the routes that block the node's peers. While they exist, the engine
-                // cannot assign the node's address.
+                // First remove the routes that block the node's peers. While these routes exist,
+                // the container engine cannot assign the node's address.
                 self.apply(&BTreeSet::from([cut.node]), &BTreeSet::new()).await?;
                 let end = (self.place.address(cut.node), host.clone());
                 self.engine.plug_in(&node.id, self.network(), end).await?;
@@ -152,7 +152,7 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// Selects the `unplug` cuts whose node is really disconnected from the network.
+    /// Returns those network cuts of type `unplug` whose node is really disconnected.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {
@@ -165,7 +165,8 @@ impl Scene<'_> {
         Ok(drawn)
     }
 
-    /// The network's id. The name is not used, because some engines allow duplicate network names.
+    /// The network's id. The name is not used, because some container engines allow duplicate
+    /// network names.
     fn network(&self) -> &str {
         self.ours.networks.first().map_or("", |network| network.id.as_str())
     }

@@ -164,8 +164,9 @@ pub(crate) async fn collect(
     whole(&left)
 }
 
-/// Removes the leftovers of one engine. Returns whether there were any. If an object cannot be
-/// removed, it is added to `left`, and the removal continues.
+/// Removes leftover clusters and old images from one engine (a container engine or the local
+/// engine). Returns whether there were any. If an object cannot be removed, it is added to `left`,
+/// and the removal continues.
 async fn collect_from(
     engine: &Engine,
     older_than: std::time::Duration,

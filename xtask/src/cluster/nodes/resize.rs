@@ -1,8 +1,8 @@
 //! `cluster node add` and `node rm`: adds and removes nodes while the cluster runs.
 //!
 //! A new node joins as a spare and becomes a voter when the cluster lacks a voter. Before a node is
-//! removed, its agent leaves the cluster. Otherwise, the cluster would keep the node's place until
-//! the node is declared dead.
+//! removed, its agent leaves the cluster. Otherwise, the node would remain a member until it is
+//! declared dead.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -151,8 +151,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes the desired number of voters that lets the new nodes vote too. `added` is the number of
-/// new nodes. `None` if the current setting is already large enough.
+/// Computes a new desired number of voters, large enough for the new nodes to vote too. `added` is
+/// the number of new nodes. `None` if the current setting is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster

@@ -17,7 +17,7 @@ const FOUNDING: Duration = Duration::from_secs(30);
 /// Pause before the nodes are asked again. Polling is necessary, because no event signals that a
 /// node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
-/// Lifetime of the token. No run of `up` takes this long.
+/// Lifetime of the token. It is longer than any run of `cluster up`.
 const GOOD: &str = "1h";
 
 /// Asks the nodes at these addresses until one of them creates a token for all new nodes.

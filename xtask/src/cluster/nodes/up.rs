@@ -37,7 +37,7 @@ const LAST_LINES: usize = 12;
 pub(crate) struct UpOptions {
     /// How long to wait for the cluster to become ready. With `None`, the command does not wait.
     pub(crate) wait: Option<Duration>,
-    /// Keep all objects after a failure.
+    /// Keep all created containers, networks and volumes after a failure.
     pub(crate) keep_on_failure: bool,
     /// The state to wait for.
     pub(crate) goal: Goal,
@@ -202,8 +202,8 @@ impl<'a> Run<'a> {
             && founded
             && !spares.is_empty()
         {
-            // The first nodes to join become voters. Start the intended spares only after all
-            // voters have joined, so that the same nodes vote in each run.
+            // The first nodes to join become voters. Start the nodes that are meant as spares only
+            // after all voters have joined. This way, the same nodes become voters in each run.
             self.ready(wait, &Goal::All, &Ui::new(true, true)).await?;
         }
         self.nodes(&spares, &place, listed, steps, &phase).await?;
@@ -340,8 +340,8 @@ impl<'a> Run<'a> {
         }
         let id = match self.engine.create_container(&spec).await {
             Ok(id) => id,
-            // The lock applies only to this user's processes, so another user may be running `up`
-            // with the same cluster name.
+            // The cluster's lock applies only to this user's processes, so another user may be
+            // running `up` with the same cluster name.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 let text = format!(
                     "container {} was created by another program in the meantime. Wait, or use \

@@ -29,8 +29,8 @@ struct Preset {
     /// Whether nodes may change their own network settings. The toolkit does not manage Compose
     /// clusters, so users need this permission to inject network faults from inside a node.
     faults: bool,
-    /// The subnet and ports of the cluster. `cluster up` starts elsewhere when it searches for a
-    /// free subnet and free ports.
+    /// The subnet and ports of the cluster. `cluster up` begins its search for a free subnet and
+    /// free ports at other values.
     place: Place,
 }
 
@@ -250,11 +250,13 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     ))
 }
 
-/// The Dockerfile line that creates the links for busybox's commands, as in our own image.
+/// The Dockerfile line that creates the links for busybox's commands. The toolkit's own image has
+/// these links too.
 const LINKS: &str = "RUN busybox --install -s /bin";
 
-/// Checks the Dockerfile without building it: its sources must exist, its labels must match our
-/// image, and it must create the busybox links. Building it would need access to a registry.
+/// Checks the Dockerfile without building it, since a build would need access to a registry. The
+/// Dockerfile's sources must exist, its labels must match the toolkit's image, and it must create
+/// the busybox links.
 fn lint(path: &PathBuf) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(path)
         .map_err(|e| Exit::error(Exit::FAILED, format!("{}: {e}", shown(path))))?;

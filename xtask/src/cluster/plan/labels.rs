@@ -39,19 +39,20 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// Network label: the processor time of each node, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// Label of a volume that records a cut. The value names the peer that the node in [`NODE`] cannot
-/// reach.
+/// Label of a volume that records a network cut. [`NODE`] names the sending node, and this label
+/// names the peer that it cannot reach.
 pub(crate) const PEER: &str = "dev.quorate.peer";
-/// Label of a volume that records a cut: `drop`, `reject` or `unplug`.
+/// Label of a volume that records a network cut: `drop`, `reject` or `unplug`.
 pub(crate) const MODE: &str = "dev.quorate.mode";
 /// Label of a volume that records a loss, delay or rate limit: the strength of the fault, as
 /// numbers separated by spaces.
 pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
-/// Label of a helper container that removes a node's cuts when they expire. The value is that
-/// node's name. Helpers that keep up or end a loss, delay or rate limit have the node's name
-/// followed by `/wear`. Other helper containers have an empty value.
+/// Label of helper containers. If the helper removes a node's network cuts when they expire, the
+/// value is that node's name. If the helper maintains or ends a fault (packet loss, delay or rate
+/// limit), the value is the node's name followed by `/wear`. Other helper containers have an empty
+/// value.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
 /// `running`, `insecure`, `empty` or `manual`: whether the node's container runs an agent, and

@@ -79,7 +79,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// A cluster that consists of a network, plus a marker if `finished` is set.
+    /// A cluster that consists of a network. If `finished` is set, it also has the volume that
+    /// marks a fully created cluster.
     fn listed(lease: Lease, finished: bool, made: u64) -> Listed {
         let wanted = Wanted { lease, ..wanted(1) };
         let labels = wanted.network(&PLACE, &owner(), made).labels;

@@ -17,7 +17,7 @@ use self::objects::{Agent, Wanted};
 use crate::engine::{Container, Network, State, Volume};
 use crate::paths::Exit;
 
-/// All objects that the engine lists.
+/// All objects that the container engine lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Listed {
     /// Containers, running or not.
@@ -100,8 +100,8 @@ impl Listed {
     pub(crate) fn voters(&self) -> usize {
         let said = self.networks.first().and_then(|n| n.labels.get(labels::VOTERS)?.parse().ok());
         let marked = |c: &&Container| labels::get(&c.labels, labels::ROLE) == "voter";
-        // Fall back to counting containers, because older versions of the toolkit did not put this
-        // label on the network.
+        // Count the voter containers if the network has no `VOTERS` label. Older versions of the
+        // toolkit did not set that label.
         said.unwrap_or_else(|| self.containers.iter().filter(marked).count())
     }
 

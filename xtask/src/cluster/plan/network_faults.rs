@@ -2,9 +2,9 @@
 //! labels and commands for them, and reads the results of probes.
 //!
 //! Packet loss uses its own nftables table in the node's network namespace. Delays and rate limits
-//! use `tc` queues on the interface that is in the cluster's subnet. In two cases, our program
-//! `netshim` delays the packets instead: if the kernel lacks `netem`, or if the delay applies only
-//! to some peers.
+//! use `tc` queues on the interface that is in the cluster's subnet. In two cases, the toolkit's
+//! program `netshim` delays the packets instead: if the kernel lacks `netem`, or if the delay
+//! applies only to some peers.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use super::labels::get;
 use super::{Listed, labels, names};
 use crate::engine::{Labels, Volume};
 
-/// The tools are called by full path, because the shell in the helper container would otherwise use
-/// its built-in `tc`.
+/// The network tools are called by their full paths. Otherwise the shell in the helper container
+/// would use its built-in `tc`.
 const NFT: &str = "/usr/sbin/nft";
 const TC: &str = "/usr/sbin/tc";
 const SHIM: &str = "/usr/sbin/netshim";
@@ -113,7 +113,8 @@ impl Wear {
         self.volume("") == other.volume("")
     }
 
-    /// Name of the volume that records the fault. A node has one volume for each kind of fault.
+    /// Name of the Docker volume that records this network fault. A node has one volume for each
+    /// kind of fault.
     pub(crate) fn volume(&self, cluster: &str) -> String {
         format!("quorate-{cluster}-{}-{}", self.kind.word(), names::node(self.node))
     }
@@ -281,8 +282,8 @@ fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     )
 }
 
-/// The script that ends a node's timed faults. A helper container runs it. `None` if the node has
-/// no timed faults.
+/// The script that ends each of a node's faults when its time limit expires. A helper container
+/// runs the script. `None` if no fault of the node has a time limit.
 pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<String> {
     let mut ends: Vec<u64> =
         all.iter().filter(|wear| wear.node == node).filter_map(|wear| wear.until).collect();
@@ -393,7 +394,7 @@ pub(crate) fn words(node: u8, all: &[Wear]) -> Option<String> {
     (!own.is_empty()).then(|| own.join("; "))
 }
 
-/// The Unix time at which a fault ends if it starts `now`. `None` if it has no duration.
+/// The Unix time at which a fault ends if it starts `now`. `None` if the fault has no time limit.
 pub(crate) fn until(now: u64, lasting: Option<Duration>) -> Option<u64> {
     lasting.map(|lasting| now + lasting.as_secs().max(1))
 }

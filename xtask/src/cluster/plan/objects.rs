@@ -223,7 +223,7 @@ impl Agent {
         matches!(self, Agent::Running | Agent::Empty)
     }
 
-    /// The text that is stored in the label.
+    /// The text that represents this agent mode in a container label.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Agent::Running => "running",
@@ -233,7 +233,7 @@ impl Agent {
         }
     }
 
-    /// Reads the label's value.
+    /// Parses the agent mode from the value of a container label.
     pub(crate) fn parse(text: &str) -> Agent {
         match text {
             "manual" => Agent::Manual,

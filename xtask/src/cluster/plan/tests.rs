@@ -4,7 +4,7 @@ use super::objects::tests::{PLACE, owner, wanted};
 use super::*;
 use crate::engine::Labels;
 
-/// The objects that the engine lists after `up`.
+/// The objects that the container engine lists after `cluster up`.
 fn made(wanted: &Wanted) -> Listed {
     let network = wanted.network(&PLACE, &owner(), 0);
     let nodes = (1..=wanted.nodes).map(|n| wanted.node(n, &PLACE, &[], &owner(), 0));

@@ -131,8 +131,8 @@ fn row(name: &str, ours: &Listed) -> Row {
     }
 }
 
-/// Containers that use our image but were created by Compose or by a person. They are listed but
-/// never changed.
+/// Containers that use the toolkit's node image but were created by Compose or by a person. They
+/// are listed but never changed.
 fn foreign(listed: &Listed) -> Vec<Row> {
     const PROJECT: &str = "com.docker.compose.project";
     let mut rows: Vec<Row> = Vec::new();

@@ -19,7 +19,7 @@ use crate::ui::counted;
 /// Version of the JSON that `status` prints.
 const SCHEMA: u32 = 1;
 
-/// A node as the engine sees it, with the status of its agent.
+/// A node as the container engine sees it, with the status of its agent.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
     /// Host name.
@@ -80,7 +80,8 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Builds the view from the objects that the engine lists. The agents' answers are added later.
+    /// Builds the view from the objects that the container engine lists. The agents' answers are
+    /// added later.
     pub(crate) fn new(cluster: &str, ours: &Listed, now: u64) -> View {
         let place = ours.place();
         let nodes: Vec<Node> = (ours.nodes().into_iter())
@@ -137,8 +138,8 @@ impl View {
 
     /// The number of voters that the cluster will reach. Agents keep this number odd, because an
     /// even number does not improve the failure tolerance. If the desired size is even, one member
-    /// therefore stays a learner. When members leave, the cluster can still end up with an even
-    /// number of voters, because agents do not demote a voter in that case.
+    /// therefore stays a learner. The number of voters can still become even when members leave,
+    /// because agents do not demote a remaining voter to make the number odd.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;

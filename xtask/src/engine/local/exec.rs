@@ -9,7 +9,7 @@ use super::supervise::{code, scrub};
 use super::{Local, Node};
 use crate::engine::{Answer, EngineError, ExecRequest, State};
 
-/// Maximum output of one command, as with a container engine.
+/// The maximum output size of one command. The same limit applies to commands in containers.
 const OUTPUT_LIMIT: u64 = 8 * 1024 * 1024;
 
 impl Local {

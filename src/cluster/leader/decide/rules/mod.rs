@@ -118,8 +118,8 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
     if learner.stable { promote_if_possible(seen) } else { None }
 }
 
-/// Rule 6: in a cluster of two hosts, the second host becomes a learner. If the cluster already has
-/// its desired size, the rule removes a learner, unless that learner is about to replace a voter.
+/// Rule 6 has two cases. In a cluster of two hosts, the second host becomes a learner. In a cluster
+/// that already has its desired size, a learner is removed, unless it is about to replace a voter.
 /// The host of a removed learner becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();

@@ -306,8 +306,8 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // `promoted` predicts the state after a promotion. The same spare must be chosen as the
-        // next learner in the predicted state and in the real state.
+        // `before.promoted()` predicts the state after a promotion. The predicted state and the
+        // real state must lead to the same choice of the next learner.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }

@@ -153,8 +153,8 @@ fn turn(model: &mut Model, dice: &mut Dice) {
             let mut after = model.observe();
             after.leader = before.leader;
             check_step(&before, &after, &action);
-            // If `luck` is 1, etcd's response is lost and the ticket stays open. A later round
-            // finds that the change was made.
+            // If `luck` is 1, etcd's response is lost, so the ticket that records the change stays
+            // open. A later round finds that the change was made.
             if luck > 1 {
                 model.ticket = None;
             }

@@ -140,8 +140,8 @@ impl Pattern {
     }
 
     /// Pairs expected lines with actual lines, so that as few lines as possible are dropped or
-    /// inserted. Used for diffs and by `book bless`, which keeps the expected lines that still
-    /// match.
+    /// inserted. Diffs use these pairs. `book bless` also uses them, to keep the expected lines
+    /// that still match.
     pub(crate) fn align(&self, actual: &[String]) -> Vec<Op> {
         let (rows, columns) = (self.items.len(), actual.len());
         let mut cost = vec![vec![0_u32; columns + 1]; rows + 1];

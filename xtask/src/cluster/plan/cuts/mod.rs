@@ -68,14 +68,14 @@ impl Cut {
         self.until.is_none_or(|until| now < until)
     }
 
-    /// Name of the volume that records the cut.
+    /// Name of the Docker volume that records this network cut.
     pub(crate) fn volume(&self, cluster: &str) -> String {
         let (node, peer) = (names::node(self.node), names::node(self.peer));
         format!("quorate-{cluster}-cut-{node}-{peer}")
     }
 
-    /// The labels of the volume that records the cut. The volume gets the same owner as the
-    /// cluster's network, so it is removed with the cluster.
+    /// The labels of the Docker volume that records this network cut. The volume gets the same
+    /// owner as the cluster's network, so it is removed with the cluster.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let until = self.until.map(|until| until.to_string()).unwrap_or_default();
@@ -141,7 +141,7 @@ pub(crate) fn inherited(network: &Labels) -> Labels {
         .into()
 }
 
-/// All recorded cuts of a cluster, including those that have expired.
+/// All recorded network cuts of a cluster, including those that have expired.
 pub(crate) fn recorded(ours: &Listed) -> BTreeSet<Cut> {
     ours.volumes.iter().filter_map(Cut::read).collect()
 }
@@ -244,7 +244,7 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
         lines.push(match cut.mode {
             Mode::Drop => format!("ip route replace {address}/32 dev lo"),
             Mode::Reject => format!("ip route replace unreachable {address}/32"),
-            // No route is needed, because the engine disconnects the node.
+            // No route is needed, because the container engine disconnects the node.
             Mode::Unplug => continue,
         });
     }
@@ -252,8 +252,8 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     lines.join("; ")
 }
 
-/// The script that ends a node's timed cuts. A helper container runs it. `None` if the node has no
-/// timed cuts.
+/// The script that ends a node's network cuts when their time is up. A helper container runs the
+/// script. `None` if none of the node's cuts has an end time.
 pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> Option<String> {
     let mut timed: Vec<(u64, u8)> = (cuts.iter())
         .filter(|cut| cut.node == node)
@@ -297,7 +297,8 @@ pub(crate) fn routed(lines: &[String], place: &Place) -> BTreeSet<(u8, Mode)> {
     lines.iter().filter_map(cut).collect()
 }
 
-/// The script that checks the cuts of a node: it connects to all peers at the same time.
+/// The script that checks a node's network cuts. It tries to connect to all `peers` at the same
+/// time.
 pub(crate) fn probe(peers: &[u8], port: u16, place: &Place) -> String {
     let one = |peer: &u8| {
         let (node, address) = (names::node(*peer), place.address(*peer));
@@ -310,8 +311,8 @@ pub(crate) fn probe(peers: &[u8], port: u16, place: &Place) -> String {
     format!("{} wait", all.join(" "))
 }
 
-/// The peers that a probe has reached despite a cut. "Connection refused" counts as reached,
-/// because the peer has answered.
+/// The peers that the `probe` script has reached despite a network cut. "Connection refused" counts
+/// as reached, because the peer has answered.
 pub(crate) fn reached(lines: &[String]) -> Vec<String> {
     const UNREACHED: [&str; 3] = ["timed out", "No route to host", "unreachable"];
     let open = |line: &&String| !UNREACHED.iter().any(|sign| line.contains(sign));

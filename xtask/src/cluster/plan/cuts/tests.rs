@@ -1,4 +1,4 @@
-//! Table-driven tests for cuts: pairs, labels, scripts, probes and messages.
+//! Table-driven tests for network cuts: pairs, labels, scripts, probes and messages.
 
 use super::*;
 use crate::cluster::plan::objects::tests::PLACE;
