@@ -274,8 +274,8 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
     assert_eq!(said.code, 0, "{}", said.all());
     status(&new, "1 exported");
-    // The agent waits 5 s for more exports before it gathers them. The gathered file does not
-    // change here, so no event marks the end of this wait. The test therefore has to sleep.
+    // After its start, the agent waits 5 s before it writes a gathered file. The gathered file does
+    // not change here, so no event marks the end of this wait. The test therefore has to sleep.
     std::thread::sleep(Duration::from_secs(7));
     let waiting = status(&new, "quorate collect accept --store");
     assert_eq!(listed(), "a", "{waiting}");

@@ -2,8 +2,9 @@
 //! After each kill, the agent's etcd must exit, the next start must work, and no half-added member
 //! may remain.
 //!
-//! The moment of each kill is computed from a sequence number, so a long run can be resumed:
-//! `QUORATE_KILLS=0..500` tries 500 moments, `QUORATE_KILLS=17` one.
+//! Each kill has a number, which determines when it happens. `QUORATE_KILLS=0..500` runs the first
+//! 500 kills, and `QUORATE_KILLS=17` runs only kill 17. To resume a long run, start at a later
+//! number.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -73,10 +73,9 @@ pub(in crate::agent) async fn note(
     if noop {
         return;
     }
-    if let Err(error) =
-        write_from_task(&state_dir.join(FILE), now.render().into(), Survives::Restart).await
-    {
-        tracing::warn!(%error, "cannot save the note that this host collects exports");
+    let path = state_dir.join(FILE);
+    if let Err(error) = write_from_task(&path, now.render().into(), Survives::Restart).await {
+        tracing::warn!(path = %path.display(), %error, "cannot update a state file");
     }
 }
 

@@ -64,14 +64,14 @@ pub(super) struct Options {
     /// With `cluster`: random seed of the first round; each further round adds 1
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// With `cluster --rows A25`: number of agents, including the voters
+    /// Number of agents, including the voters, in the test with many agents (row A25)
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
-    /// With `cluster --rows A26`: duration of the soak test
+    /// Duration of the soak test (row A26)
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// With `cluster --rows A26`: time between two faults
+    /// Time between two injected faults in the soak test (row A26)
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = humantime::parse_duration)]
     every: Duration,
