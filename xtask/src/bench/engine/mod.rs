@@ -76,7 +76,7 @@ struct Plan {
     peers: Vec<Tool>,
     options: Options,
     sizes: Vec<usize>,
-    /// How many times a file repair (S7) or a reaction time (S8) is measured.
+    /// How many times a file repair or a reaction time is measured.
     rounds: u32,
     /// The folder for all files of this run.
     folder: PathBuf,
