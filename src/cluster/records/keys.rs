@@ -402,6 +402,9 @@ pub struct SiteRecord {
     pub decommissioned: bool,
 }
 
+/// The reason in a [`LeaveRecord`] if the host cannot use its etcd data.
+pub const DISK_LOST: &str = "disk-lost";
+
 /// The record under the key `leave/H`: a request to remove the member of host H.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveRecord {

@@ -181,6 +181,12 @@ impl Topology {
     pub fn leaves(&self, member: u64) -> bool {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }
+
+    /// Whether the member's host has asked for the removal because it cannot use its etcd data.
+    pub fn has_discarded(&self, member: u64) -> bool {
+        let mut requests = self.records.leaves.values().map(|wish| &wish.record);
+        requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)
+    }
 }
 
 /// Builds the public key record for the member on `host`. Returns `None` if the agent reports no

@@ -134,14 +134,16 @@ impl Clocks {
             let since = *self.unknown.entry(member.id).or_insert(now);
             now.saturating_sub(since) >= STRANGER
         };
+        let data_lost = seen.has_discarded(member.id) || (!up && replaced(seen, member, &host));
         Voter {
             id: member.id,
             zone: seen.agent(&host).and_then(|agent| agent.zone.clone()),
             up,
             dead,
             leaving: seen.leaves(member.id)
-                || (!up && replaced(seen, member, &host))
+                || data_lost
                 || eligible::must_leave(&seen.records.site, &host).is_some(),
+            data_lost,
             stranger,
             joined: order.map_or(0, |order| order.record.seq),
             index: member.status.as_ref().map_or(0, |status| status.index),

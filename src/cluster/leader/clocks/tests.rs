@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cluster::records::keys::{
-    AwayRecord, ClusterRecord, HostRecord, NominateRecord, QuarantineRecord, VERSION,
+    AwayRecord, ClusterRecord, HostRecord, LeaveRecord, NominateRecord, QuarantineRecord, VERSION,
 };
 use crate::cluster::topology::MemberStatus;
 use crate::cluster::topology::records::ByHost;
@@ -131,6 +131,25 @@ fn look_at_silence(agent_alive: bool) -> Topology {
     seen
 }
 
+#[test]
+fn removal_reason_distinguishes_lost_data_from_a_request() {
+    use crate::cluster::leader::decide::{Action, decide};
+    let removal = |seen: &Topology| decide(&clocks().observe(seen, seconds(0))).action;
+    let asked = |reason: &str| {
+        let mut seen = look_at_silence(true);
+        let (instance, reason) = (String::new(), reason.to_owned());
+        let record = LeaveRecord { v: VERSION, instance, member: 3, reason, deadline: None };
+        seen.records.leaves.insert("h3".into(), Versioned { record, revision: 4, lease: None });
+        seen
+    };
+    let mut reinstalled = look_at_silence(true);
+    reinstalled.records.hosts.get_mut("h3").unwrap().record.instance = "ffffffff-4e5f".into();
+    let lost = Some(Action::Remove { id: 3, why: "its host has lost or discarded its etcd data" });
+    assert_eq!(removal(&reinstalled), lost);
+    assert_eq!(removal(&asked("disk-lost")), lost);
+    assert_eq!(removal(&asked("leave")), Some(Action::Remove { id: 3, why: "requested" }));
+}
+
 /// Returns the time at which the last voter counts as dead. The function checks this once per
 /// simulated second.
 fn death(seen: &Topology) -> Option<u64> {
@@ -247,7 +266,7 @@ fn learner_without_order_or_agent_is_removed_at_once() {
     let mut seen = look_at_learner(ready());
     seen.records.hosts.remove("h2");
     assert_eq!(lost(&seen), None, "etcd outlives its agent");
-    let record = crate::cluster::records::keys::LeaveRecord {
+    let record = LeaveRecord {
         v: VERSION,
         instance: String::new(),
         member: 2,

@@ -32,8 +32,10 @@ pub struct Voter {
     /// The voter has been unreachable for longer than `--dead-after`. While the voter's agent still
     /// runs, the limit is ten times as long. A dead voter is never `up`.
     pub dead: bool,
-    /// The voter has asked to leave.
+    /// The voter has asked to leave, or has to leave because of a label or lost data.
     pub leaving: bool,
+    /// The voter leaves because its host no longer has usable etcd data.
+    pub data_lost: bool,
     /// The voter was added manually, for example with `etcdctl`. A member that joins through an
     /// agent has a nomination record and a generated name. A voter counts as manually added if it
     /// has had neither such a record nor such a name for a whole minute.

@@ -38,7 +38,7 @@ const REST: (u64, u64) = (5, 300);
 /// requests.
 pub(super) const REMOVED: &str = "removed";
 pub(super) const FAILED: &str = "failed";
-pub(super) const DISK_LOST: &str = "disk-lost";
+pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
 
 /// Texts for the status.
 const LATE: &str = "this host's etcd did not find a leader in time";
