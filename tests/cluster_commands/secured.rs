@@ -145,6 +145,47 @@ fn cluster_recovers_after_all_addresses_changed() {
 }
 
 #[test]
+fn recovery_from_a_learner_uses_the_new_peer_url() {
+    let mut hosts = ["h1", "h2"].map(Host::new);
+    let seed = hosts[0].client_url();
+    hosts[0].join(3, None);
+    hosts[1].join(3, Some(&seed));
+    hosts[1].until("a learner", |report| report["role"] == "learner");
+    hosts.iter_mut().for_each(Host::kill);
+    let host = &mut hosts[1];
+    host.moves();
+    let peer = host.peer_url();
+    good(&recover(host, &["--addresses-changed", "--server-urls", &peer]));
+    let identity = std::fs::read_to_string(host.state().join("identity.json")).unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&identity).unwrap()["peer"][0], peer);
+    host.join(3, None);
+    assert_eq!(of(&alone(host, 1), "h2")["member"]["peer"][0], peer);
+}
+
+/// `cluster rejoin` keeps a host's certificate, which only the old CA accepts.
+#[test]
+fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
+    let started = |name: &str| {
+        let mut host = Host::new(name);
+        host.join_secured(None, &[]);
+        host.until("one voter", |report| up(report) == 1);
+        host
+    };
+    let mut old = started("h1");
+    let saved = old.cluster(&["snapshot", "save", "--json"]).json();
+    let restore = |host: &Host| {
+        let said = host.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
+        good(&said);
+        said.out
+    };
+    let said = restore(&old);
+    assert!(said.contains("`quorate cluster rejoin`") && !said.contains("reset"), "{said}");
+    old.kill();
+    let said = restore(&started("h1"));
+    assert!(said.contains("`quorate state reset`") && !said.contains("rejoin"), "{said}");
+}
+
+#[test]
 fn recovery_checks_new_peer_urls_before_any_change() {
     let mut hosts = hosts(3, 3);
     hosts.iter_mut().for_each(Host::kill);

@@ -106,7 +106,7 @@ async fn lost_quorum(
     let archive =
         set_aside(folder).map_err(|why| format!("cannot copy the old data to archive/: {why}"))?;
     if !found.votes {
-        let uuid = restore::from_own_data(folder, etcd).await?;
+        let uuid = restore::from_own_data(folder, etcd, &peer).await?;
         let said = recovery::sentence(&found, &archive.display().to_string());
         return Ok(format!("{said}; the new cluster is {uuid}; {}", restore::REJOIN));
     }

@@ -10,16 +10,17 @@ use crate::store::etcd::{Endpoints, EtcdStore};
 use crate::store::{Op, Store, Txn};
 
 /// Updates the records. After a restore from a snapshot, `other` holds the UUID and the token of
-/// the new cluster.
+/// the new cluster. Returns the UUID that the data had before.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,
-) -> Result<(), String> {
+) -> Result<String, String> {
     let store = EtcdStore::new(endpoints);
     let (lists, _) = store.read_many(&[keys::cluster()]).await.map_err(|why| why.to_string())?;
     let entry = lists.first().and_then(|list| list.first());
     let record: Option<ClusterRecord> = entry.and_then(|entry| keys::read(&entry.value));
     let mut record = record.ok_or("the data does not belong to a quorate cluster")?;
+    let former = record.uuid.clone();
     record.epoch += 1;
     if let Some((uuid, token)) = other {
         (record.uuid, record.token) = (uuid, token);
@@ -35,7 +36,7 @@ pub(crate) async fn renew(
         let txn = Txn { when: Vec::new(), then: some.to_vec() };
         store.txn(txn).await.map_err(|why| why.to_string())?;
     }
-    Ok(())
+    Ok(former)
 }
 
 /// The key prefixes that a recovery deletes. They include the claims to host names, since the hosts

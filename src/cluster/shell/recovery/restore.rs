@@ -12,7 +12,7 @@ use crate::cluster::shell::etcd::process;
 use crate::cluster::shell::etcd::rpc::Rpc;
 use crate::cluster::shell::state_folder::{BEFORE_RESTORE, StateFolder};
 use crate::cluster::shell::tls;
-use crate::cluster::state_folder::Phase;
+use crate::cluster::state_folder::{Phase, StateIdentity};
 use crate::cluster::time;
 
 /// The etcd programs that can restore a snapshot, the newer one first. Since etcd 3.6, only
@@ -26,11 +26,16 @@ pub(super) async fn run(
 ) -> Result<String, Failure> {
     whole(file)?;
     alive(folder).await?;
-    let uuid = found(folder, etcd, file, &[]).await?;
+    let own = folder.identity().cluster_uuid;
+    let Created { uuid, former } = found(folder, etcd, (file, &[]), &[]).await?;
+    // A snapshot contains no CA. So if it comes from another cluster, the hosts of that cluster may
+    // have certificates that this host's CA does not accept.
+    let other_ca = own != Some(former) && tls::given(folder.path()).authority.exists();
+    let next = if other_ca { RESET } else { REJOIN };
     let at = file.file_name().and_then(|name| name.to_str());
     let at = at.and_then(crate::cluster::etcd::snapshot::parse).map(|(at, _)| time::date(at));
     Ok(format!(
-        "restored from {}{}, as cluster {uuid}; the old data is in archive/; {REJOIN}",
+        "restored from {}{}, as cluster {uuid}; the old data is in archive/; {next}",
         file.display(),
         at.map(|at| format!(" (saved {at})")).unwrap_or_default()
     ))
@@ -39,11 +44,25 @@ pub(super) async fn run(
 /// The message that tells the operator what to do on the other hosts.
 pub(super) const REJOIN: &str = "on other hosts of the old cluster, run `quorate cluster rejoin`";
 
+/// Replaces [`REJOIN`] if the other hosts need new certificates.
+const RESET: &str = "on other hosts of the old cluster, run `quorate state reset` and start them \
+                     with a new join token";
+
+/// A cluster that was created from an existing database.
+struct Created {
+    /// The UUID of the new cluster.
+    uuid: String,
+    /// The UUID of the cluster that wrote the database.
+    former: String,
+}
+
 /// Creates a new cluster from the data of a learner, since etcd itself cannot make a learner the
-/// only voter. Returns the UUID of the new cluster.
+/// only voter. Returns the UUID of the new cluster. If `peer` is empty, the host keeps its peer
+/// URLs.
 pub(super) async fn from_own_data(
     folder: &StateFolder,
     etcd: &process::Program,
+    peer: &[String],
 ) -> Result<String, Failure> {
     alive(folder).await?;
     let identity = folder.identity();
@@ -57,19 +76,23 @@ pub(super) async fn from_own_data(
     let copy = folder.path().join("etcd.copy.db");
     let copied = std::fs::copy(folder.etcd_dir().join("member/snap/db"), &copy);
     copied.map_err(|why| format!("{}: {why}", copy.display()))?;
-    let made = found(folder, etcd, &copy, &["--skip-hash-check"]).await;
+    let made = found(folder, etcd, (&copy, &["--skip-hash-check"]), peer).await;
     drop(std::fs::remove_file(&copy));
-    made
+    Ok(made?.uuid)
 }
 
-/// Creates the cluster from a database, and returns its UUID.
+/// Creates the cluster from the database `file`. `further` holds extra flags for the restore
+/// program. If `peer` is empty, the host keeps its peer URLs.
 async fn found(
     folder: &StateFolder,
     etcd: &process::Program,
-    file: &Path,
-    further: &[&str],
-) -> Result<String, Failure> {
-    let identity = folder.identity();
+    (file, further): (&Path, &[&str]),
+    peer: &[String],
+) -> Result<Created, Failure> {
+    let mut identity = folder.identity();
+    if !peer.is_empty() {
+        identity.peer = peer.to_vec();
+    }
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
             "{} contains no peer URLs, because this host was never a member; start its agent once \
@@ -80,7 +103,7 @@ async fn found(
     folder.keep().map_err(|why| why.to_string())?;
     let token = uuid::Uuid::new_v4().to_string();
     let made = folder.path().join("etcd.restored");
-    unpack(folder, etcd, (file, further), (&made, &token)).await?;
+    unpack(&identity, etcd, (file, further), (&made, &token)).await?;
     folder.archive(BEFORE_RESTORE).map_err(|why| why.to_string())?;
     let placed = std::fs::rename(&made, folder.etcd_dir());
     placed.map_err(|why| format!("{}: {why}", made.display()))?;
@@ -90,6 +113,7 @@ async fn found(
         one.cluster_uuid = Some(uuid.clone());
         one.cluster_id = None;
         one.member = None;
+        one.peer.clone_from(&identity.peer);
         one.token = Some(token.clone());
         one.initial_cluster = Vec::new();
         one.etcd = Some(etcd.version.to_string());
@@ -99,8 +123,7 @@ async fn found(
     let private = Private::start(folder, etcd, &[]).await?;
     let renewed = renew(folder, &private, (uuid.clone(), token)).await;
     private.end().await;
-    renewed?;
-    Ok(uuid)
+    Ok(Created { uuid, former: renewed? })
 }
 
 /// Rejects the restore while the old cluster has a leader.
@@ -123,13 +146,12 @@ async fn alive(folder: &StateFolder) -> Result<(), Failure> {
 
 /// Runs `etcdutl` or `etcdctl` to create a data directory from the snapshot.
 async fn unpack(
-    folder: &StateFolder,
+    identity: &StateIdentity,
     etcd: &process::Program,
     (file, further): (&Path, &[&str]),
     (made, token): (&Path, &str),
 ) -> Result<(), Failure> {
-    let identity = folder.identity();
-    let name = flags::member_name(&identity);
+    let name = flags::member_name(identity);
     let peers: Vec<String> = identity.peer.iter().map(|url| format!("{name}={url}")).collect();
     if made.exists() {
         std::fs::remove_dir_all(made).map_err(|why| format!("{}: {why}", made.display()))?;
@@ -174,19 +196,21 @@ fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
     })
 }
 
-/// Writes the records of the new cluster, and stores its IDs in the state directory.
+/// Writes the records of the new cluster, and stores its IDs in the state directory. Returns the
+/// UUID of the cluster that wrote the database.
 async fn renew(
     folder: &StateFolder,
     private: &Private,
     (uuid, token): (String, String),
-) -> Result<(), String> {
+) -> Result<String, String> {
     let probe = private.leads().await?;
     let endpoints = private.endpoints(probe.cluster);
-    records::renew(endpoints, Some((uuid, token))).await?;
+    let former = records::renew(endpoints, Some((uuid, token))).await?;
     let stored = folder.update(|one| {
         one.cluster_id = Some(probe.cluster);
         one.member = Some(probe.member);
     });
     let identity = stored.map_err(|why| why.to_string())?;
-    folder.remember_endpoints(&identity.client).map_err(|why| why.to_string())
+    folder.remember_endpoints(&identity.client).map_err(|why| why.to_string())?;
+    Ok(former)
 }
