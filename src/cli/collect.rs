@@ -40,9 +40,10 @@ Format of the file for --exports:
                 \"labels\": {...}, \"to\": [HOST], \"fields\": {...}}, ...],
    \"hosts\": {HOST: {\"labels\": {...}, \"authenticated\": true}}}
 
-Exit codes: 0 done; 1 the export does not exist, a file has mistakes, or no agent answers; 2 \
-invalid \
-command line.";
+Exit codes:
+  0  done
+  1  the export does not exist, a file has mistakes, or no agent answers
+  2  invalid command line";
 
 /// Arguments of `collect`.
 #[derive(clap::Args)]
@@ -55,25 +56,30 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
     Explain(ExplainArgs),
-    /// Confirm that this host may drop exports that have disappeared from the store
+    /// Let this host continue without the exports that have disappeared from the store
     Accept(AcceptArgs),
 }
 
+const ACCEPT_HELP: &str = "\
+If the store was emptied, restored or replaced, the agent keeps the exports that it collected \
+earlier. The agent also keeps them if too many exports disappear at once (see `max_drop`). \
+`quorate status` reports both cases. Run this command to continue with the exports that are in \
+the store now.
+
+Exit codes:
+  0  done
+  1  no agent answers
+  2  invalid command line";
+
 #[derive(clap::Args)]
-#[command(
-    after_help = "If the store was emptied, restored or replaced, the agent keeps the exports \
-         that it has collected. A collect rule also keeps its previous exports if too many \
-         disappear at once (see `max_drop`). `quorate status` reports both cases. Run this \
-         command to continue with the exports that the store has now.\n\nExit codes: 0 done; 1 \
-         no agent answers; 2 invalid command line."
-)]
+#[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Let this collect rule drop the exports that have disappeared, even if there are more of them
-    /// than its `max_drop` allows
+    /// Name of a collect rule that has lost more exports than `max_drop` allows. The rule then
+    /// continues with the remaining exports
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
-    /// Use the store's current exports, even if the store was replaced or restored to an older
-    /// state
+    /// Use the exports that are in the store now, even if the store was replaced or holds older
+    /// data
     #[arg(long)]
     store: bool,
     #[command(flatten)]
@@ -83,7 +89,7 @@ struct AcceptArgs {
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 struct ExplainArgs {
-    /// One export, as KIND[NAME]; show step by step how the rules treat it
+    /// Show step by step how the rules treat this export. Write it as KIND[NAME]
     resource: Option<String>,
     /// Show only the exports of HOST
     #[arg(long, value_name = "HOST")]
@@ -94,7 +100,7 @@ struct ExplainArgs {
     /// Test the collect rules of this graph file
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
-    /// Test the rules as HOST would apply them; uses the current exports unless --exports is given
+    /// Test the rules with the name and labels of HOST
     #[arg(long, alias = "host", value_name = "HOST")]
     on: Option<String>,
     /// Print one JSON document

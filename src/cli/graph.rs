@@ -24,20 +24,39 @@ Examples:
   quorate graph --format json  print the graph of the running agent
 
 Solid lines are edges that you declared. Dashed lines are edges that quorate adds automatically. \
-Edges that send a refresh have the label `notify`. Resources with a dotted outline are not \
-applied on this host: they are only exported, or not collected yet.
+Edges that send a refresh have the label `notify`. A dotted outline marks a resource that this \
+host does not apply.
 
 JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
-  resource  id (KIND[NAME]), kind, name, standing, exported, from (the exporting
-            hosts), state (as in `quorate status`; null if FILE is given)
-  standing  local, collected, hidden (exported, but not applied on this host) or
-            awaited (an edge names the resource, but the resource is for other
-            hosts or has not been collected yet)
-  edge      from (the id that runs first), to (the id that runs afterwards),
-            automatic, notify, name (or null)
-Later versions can add keys, but do not remove any.
 
-Exit codes: 0 done; 1 the file has mistakes, or no agent answers; 2 invalid command line.";
+Keys of a resource:
+  id          KIND[NAME]
+  kind, name  the two parts of the id
+  standing    whether this host applies the resource (see below)
+  exported    true if this host exports the resource
+  from        the hosts that export a collected resource
+  state       as in `quorate status`, or null if you pass a graph file
+
+Values of `standing`:
+  local      the resource comes from the graph file, and this host applies it
+  collected  the resource comes from an export, and this host applies it
+  hidden     this host exports the resource, but does not apply it
+  awaited    an edge refers to the resource, but this host does not have it. The
+             resource is meant for other hosts, or is not collected yet
+
+Keys of an edge:
+  from       id of the resource that runs first
+  to         id of the resource that runs afterwards
+  automatic  true if quorate added the edge
+  notify     true if the edge sends a refresh
+  name       name of the edge in the graph file, or null
+
+Later versions of quorate may add keys, but will not remove any.
+
+Exit codes:
+  0  done
+  1  the file has mistakes, or no agent answers
+  2  invalid command line";
 
 /// Arguments of `graph`.
 #[derive(clap::Args)]

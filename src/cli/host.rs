@@ -20,10 +20,9 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-Only operators can set host labels, so rules can safely select hosts by label. Examples of YAML \
-that uses labels: \
-`hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: {host_labels: ...}`, \
-`{{ me.labels.role }}`.
+A graph file cannot set the labels of its host, so rules can safely select hosts by label. \
+Examples of YAML that uses labels: `hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: \
+{host_labels: ...}`, `{{ me.labels.role }}`.
 The label quorate/vote controls which hosts can vote: a host with quorate/vote=no loses its \
 vote. If any host has quorate/vote=yes, only hosts with that label get a vote.";
 
@@ -40,9 +39,10 @@ Examples:
   quorate host list --json
 
 STATE is `present` if the host's agent is connected to the store, `gone` if it is not, or \
-`decommissioned`. After an agent has stopped, its host stays `present` for up to a minute. A \
-host that is gone stays in the list only if it has labels or exports, or is decommissioned. In \
-JSON, each host has the keys host, present, decommissioned, sealable, labels and exports.";
+`decommissioned`. After an agent has stopped, its host stays `present` for up to a minute. The \
+list includes a `gone` host only while the store has labels or exports for it. Decommissioned \
+hosts are always listed. In JSON, each host has the keys host, present, decommissioned, sealable, \
+labels and exports.";
 
 #[derive(Subcommand)]
 enum Verb {
@@ -75,13 +75,12 @@ enum Verb {
     /// Take a host out of service
     #[command(after_help = format!(
         "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 \
-         --undo\n\nOther hosts no longer collect the exports of a decommissioned host, even \
-         while its agent is running. The host loses its vote, and its certificate is not \
-         renewed. Its agent publishes no exports and does not write `kv` resources to the store. \
-         If authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes \
-         from the host. If a collect rule has `gone: remove`, the resources that it collected \
-         from the decommissioned host are removed. To lock out a stolen host, run `quorate \
-         cluster expel`.\n\n{EXIT_CODES}"
+         --undo\n\nOther hosts no longer collect the exports of a decommissioned host, even while \
+         its agent is running. The host loses its vote, and its certificate is not renewed. Its \
+         agent publishes no exports and does not write `kv` resources to the store. If \
+         authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
+         the host. Collect rules with `gone: remove` delete the resources that came from the host. \
+         To lock out a stolen host, run `quorate cluster expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
         /// The host

@@ -75,7 +75,7 @@ Exit codes:
   2    invalid command line
   3    cannot start: the state directory, host name or port is already in use
   4    not finished in time
-  5    converged with failed or blocked resources
+  5    the run is complete, but some resources have failed or are blocked
   130, 137, 143  forced to stop";
 
 /// Applies a graph of resources, keeps it applied, and exchanges resources with other hosts.

@@ -17,15 +17,15 @@ use crate::ident::HostName;
 #[derive(clap::Args)]
 #[command(
     after_help = "The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, \
-         --client-urls or --server-urls. Otherwise, it runs standalone and keeps exports and \
-         other shared data in memory.\nIf you stop the agent with SIGTERM, the host stays a \
-         member of the cluster. With SIGINT (ctrl-c), the host leaves the cluster.\nQUORATE_LOG \
-         filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
-         --log-format json, each log line from a running resource has the fields `resource`, \
-         `kind` and `run`.\n\nExamples:\n  quorate run yaml site.yaml\n  quorate run --collect \
-         rules.yaml yaml site.yaml  add rules from a second file\n  quorate run --log-format \
-         json yaml site.yaml 2> agent.log\n  quorate run --prometheus-listen yaml site.yaml\n  \
-         curl http://127.0.0.1:9233/metrics               read that agent's metrics"
+     --client-urls or --server-urls. Otherwise, it runs standalone and keeps exports and other \
+     shared data in memory.\nIf you stop the agent with SIGTERM, the host stays a member of the \
+     cluster. With SIGINT (ctrl-c), the host leaves the cluster.\nQUORATE_LOG filters the log, for \
+     example `quorate=debug` or `warn,quorate::agent=trace`. With --log-format json, the log lines \
+     about a resource have the fields `resource`, `kind` and `run`. The field `run` is a number \
+     that identifies one run of the resource.\n\nExamples:\n  quorate run yaml site.yaml\n \
+     quorate run --collect rules.yaml yaml site.yaml  add rules from a second file\n  quorate run \
+     --log-format json yaml site.yaml 2> agent.log\n  quorate run --prometheus-listen yaml \
+     site.yaml\n  curl http://127.0.0.1:9233/metrics               read that agent's metrics"
 )]
 pub(super) struct Args {
     #[command(subcommand)]
@@ -155,7 +155,8 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     zone: Option<String>,
-    /// Also turn on etcd's own check of membership changes (--strict-reconfig-check)
+    /// Start etcd with --strict-reconfig-check, so that etcd itself rejects unsafe membership
+    /// changes
     ///
     /// With this option, changes take longer, and a dead voter is removed before its replacement is
     /// added.
@@ -250,8 +251,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout_no_exit: bool,
-    /// After this many seconds without changes, log that the host has converged; add
-    /// --converged-exit to also exit
+    /// Log that the host has converged after this many seconds without changes, and keep running
     #[arg(
         long,
         global = true,
@@ -261,7 +261,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// With --converger-timeout: exit when the host has converged
+    /// Exit when the host has converged. This option requires --converger-timeout
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds
@@ -348,7 +348,8 @@ enum FrontEnd {
         /// Graph file; `-` reads standard input once
         file: PathBuf,
     },
-    /// Run without a graph file; in a cluster, apply the graphs that `quorate deploy` sends
+    /// Run without a local graph file. In a cluster, the agent then gets its graph from
+    /// `quorate deploy`
     Empty,
 }
 

@@ -12,8 +12,11 @@ use crate::exchange::requests::{Answer, Request};
 
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\
-Exit codes: 0 done; 1 no agent answers, or another error; 2 invalid command line; 3 request \
-rejected.";
+Exit codes:
+  0  done
+  1  no agent answers, or another error occurred
+  2  invalid command line
+  3  the request was rejected";
 
 /// A command that failed, with its exit code and message.
 pub(super) struct CommandError {

@@ -17,12 +17,16 @@ Examples:
                                      on a cloned machine
 
 The data and certificates of the cluster are moved to archive/ in the state directory. With \
---new-identity, the host's own keys and passwords are moved, too. Nothing is deleted. Snapshots \
-stay in place. After a reset, the host needs a new token from `quorate cluster token` to join a \
-cluster that uses TLS. To keep the certificates, use `quorate cluster rejoin` instead.
+--new-identity, the host's private keys and generated passwords are moved, too. Nothing is \
+deleted. Snapshots stay in place. After a reset, the host needs a new token from `quorate cluster \
+token` to join a cluster that uses TLS. To keep the certificates, use `quorate cluster rejoin` \
+instead.
 
-Exit codes: 0 done; 1 an error; 2 invalid command line; 3 rejected: the agent is running, or this \
-is not a state directory.";
+Exit codes:
+  0  done
+  1  an error occurred
+  2  invalid command line
+  3  the agent is running, or the directory is not a state directory";
 
 /// Arguments of `state`.
 #[derive(clap::Args)]

@@ -25,16 +25,32 @@ Examples:
   quorate status --json --watch  print one line of JSON after each change
 
 Main keys of the JSON output:
-  host, role, converged (true or false), health (ok or degraded), messages
-  graph      name, file, error (why the graph file was rejected)
-  resources  a list; each has id, state, error, blocked_by, outcome (what the
-             last run changed or would have changed), from (exporting hosts)
-  state      pending, running, ok, would-change, failed or blocked
+  host, role   name of this host, and its role in the cluster
+  converged    true if nothing is running or pending
+  health       `ok`, or `degraded` if the exchange of exports has a problem
+  messages     errors and warnings about exports
+  graph.name   name of the running graph
+  graph.file   path of the graph file
+  graph.error  why the graph file was rejected
+  resources    one entry for each resource
 
-Exit codes: 0 healthy; 1 no agent is running, a resource failed or is blocked, an export is not \
-applied or not published, or the graph file was rejected; 2 invalid command line. With --watch: \
-0 after \
-ctrl-c, 1 when the agent stops.";
+Main keys of a resource:
+  id          KIND[NAME]
+  state       `pending`, `running`, `ok`, `would-change`, `failed` or `blocked`
+  error       why the resource failed
+  blocked_by  the resources that block this one
+  outcome     what the last run changed, or would have changed
+  from        the hosts that export the resource
+
+Exit codes:
+  0  the host is healthy
+  1  no agent is running
+  1  a resource has failed or is blocked
+  1  an export is not applied or not published
+  1  the graph file was rejected
+  2  invalid command line
+
+With --watch, the command exits with 0 after ctrl-c, and with 1 if the agent stops.";
 
 /// The maximum number of reasons to show for a host that has not converged.
 const MAX_OBSTACLES: usize = 3;

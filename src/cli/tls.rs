@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(long, global = true, env = "QUORATE_JOIN_PORT", value_name = "PORT",
         value_parser = clap::value_parser!(u16).range(1..))]
     join_port: Option<u16>,
-    /// Use this certificate for this host, instead of one issued by the cluster's own CA
+    /// Certificate of this host, if the cluster's own CA should not issue one
     #[arg(long, global = true, env = "QUORATE_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
     /// Private key of the certificate

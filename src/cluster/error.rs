@@ -38,9 +38,9 @@ pub enum StartError {
     },
     /// The machine's name has changed since the last start.
     #[error(
-        "the name of this machine changed from {before} to {host}, but its state directory {} \
-         belongs to {before}; continue with --hostname {before}, or start as a new host with \
-         --hostname {host} and a new --prefix",
+        "this machine is now named {host}, but state directory {} belongs to {before}; to keep the \
+         old name, pass --hostname {before}; to start as a new host, pass --hostname {host} and a \
+         new --prefix",
         folder.display()
     )]
     Renamed {
@@ -77,8 +77,8 @@ pub enum StartError {
     },
     /// The identity file of the state directory is damaged.
     #[error(
-        "{} is damaged ({why}); rename the state directory, then start again to join as a new \
-         member",
+        "{} is damaged ({why}); rename the state directory and restart the agent, which then joins \
+         as a new member",
         file.display()
     )]
     Damaged {
@@ -98,8 +98,8 @@ pub enum StartError {
     },
     /// The member's data are missing, and cannot be copied again because no other member answers.
     #[error(
-        "this member's etcd data in {} {found}, and no other member answers; start the other \
-         members first",
+        "cannot start etcd: its data in {} {found}; start the other members, so that this host can \
+         copy their data",
         folder.display()
     )]
     DataGone {
@@ -110,8 +110,8 @@ pub enum StartError {
     },
     /// The state directory is a copy of a directory that another agent uses.
     #[error(
-        "state directory {} is a copy of the state directory of {host}{at} (a cloned machine?); \
-         run `quorate state reset --new-identity`, then give this agent its own --hostname",
+        "state directory {} was copied from {host}{at}, probably by cloning the machine; run \
+         `quorate state reset --new-identity`, then give this agent its own --hostname",
         folder.display()
     )]
     FolderCopied {

@@ -79,8 +79,8 @@ mod tests {
         let url = ["http://10.0.0.7:2379"];
         let copied = |at: &str| {
             format!(
-                "state directory /s is a copy of the state directory of h2{at} (a cloned \
-                 machine?); run `quorate state reset --new-identity`, then give this agent its \
+                "state directory /s was copied from h2{at}, probably by cloning the \
+                 machine; run `quorate state reset --new-identity`, then give this agent its \
                  own --hostname"
             )
         };

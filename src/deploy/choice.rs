@@ -52,8 +52,8 @@ pub enum Submission {
 pub enum Refused {
     /// The number of the newest deploy differs from `--after`.
     #[error(
-        "{}, but deploy {after} was expected; run `quorate deploy plan` to compare your files \
-         with the current state",
+        "{}, but the command expected deploy {after}; run `quorate deploy plan` to compare your \
+         files with the current state",
         match newest {
             Some((id, by)) => format!("the newest deploy is {id} (by {})", shown(by)),
             None => "no deploy is active".to_owned(),
@@ -365,8 +365,8 @@ mod tests {
     fn outdated_plan_and_rolled_back_content_are_rejected() {
         let all = deploys(&[("a", &[], false), ("b", &[], true)]);
         let other = all.submit("c", None, (false, Some(2))).unwrap_err();
-        let wanted = "the newest deploy is 1 (by ann@h1), but deploy 2 was expected; run `quorate \
-             deploy plan`";
+        let wanted = "the newest deploy is 1 (by ann@h1), but the command expected deploy 2; run \
+             `quorate deploy plan`";
         assert!(other.to_string().starts_with(wanted), "{other}");
         assert_eq!(all.submit("c", None, (false, Some(1))), Ok(Submission::Store));
         assert_eq!(Deploys::default().submit("c", None, (false, Some(0))), Ok(Submission::Store));

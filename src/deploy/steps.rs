@@ -22,7 +22,10 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum StepError {
     /// The text is not a step.
-    #[error("expected a number above 0, a percentage from 1% to 100%, or `all`, as in 1,10%,all")]
+    #[error(
+        "each step must be a number above 0, a percentage from 1% to 100%, or `all`; example: \
+         --steps 1,10%,all"
+    )]
     Invalid,
     /// No host is online to try the deploy on.
     #[error(

@@ -130,7 +130,7 @@ pub enum StoreError {
     #[error("the store does not answer: {0}")]
     Unavailable(String),
     /// The requested revision was compacted. The caller has to read all entries again.
-    #[error("the watched revision was compacted")]
+    #[error("cannot resume the watch: etcd has compacted its history past the watched revision")]
     Compacted,
     /// The lease has ended.
     #[error("the lease has ended")]

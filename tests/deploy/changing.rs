@@ -85,7 +85,10 @@ fn simultaneous_deploys_get_consecutive_numbers() {
     assert!(stored(42) && stored(43), "{first}{second}");
     let [first, second] = both(c, d, &["--after", "43"]);
     first.exits(0).says("deploy 44  stored");
-    second.exits(1).says("the newest deploy is 44 (by ").says("), but deploy 43 was expected");
+    second
+        .exits(1)
+        .says("the newest deploy is 44 (by ")
+        .says("), but the command expected deploy 43");
     assert_eq!(cluster.stored()[0], [41, 42, 43, 44]);
 }
 

@@ -78,7 +78,7 @@ async fn renewal_rejects_names_of_other_live_hosts() {
         post(first.client + 2, "/1/certificate", &asked, &state, true).await
     };
     let said = ask(&["h2", "h1"]).await;
-    assert!(said.contains("`h1` belongs to h1"), "{said}");
+    assert!(said.contains("`h1` is already used by h1"), "{said}");
     let said = ask(&["h2", "127.0.0.1", "localhost"]).await;
     assert!(said.contains("BEGIN CERTIFICATE"), "agents of one machine share addresses: {said}");
     // A join token can list shared names. The new host's certificate may contain such a name even

@@ -270,7 +270,7 @@ async fn only_voters_hold_the_ca_key() {
     let (port, state) = (first.client + 2, site.path("state"));
     let ask = async |path: &str, body: &str, own: bool| post(port, path, body, &state, own).await;
     let said = ask("/1/authority", r#"{"host":"h2"}"#, true).await;
-    assert!(said.contains("h2 did not present a member's certificate"), "{said}");
+    assert!(said.contains("h2 has not proved that it is a member"), "{said}");
     for (body, own) in [(r#"{"host":"h1"}"#, true), (r#"{"host":"h2"}"#, false)] {
         let said = ask("/1/authority", body, own).await;
         assert!(said.contains("neither a token nor a valid certificate"), "{body} {own}: {said}");

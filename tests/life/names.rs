@@ -115,7 +115,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     }
     copy.name = "h2".into();
     let sentence = format!(
-        "state directory {} is a copy of the state directory of h2 at {} (a cloned machine?); run \
+        "state directory {} was copied from h2 at {}, probably by cloning the machine; run \
          `quorate state reset --new-identity`, then give this agent its own --hostname",
         copy.state().canonicalize().unwrap().display(),
         host.client_url()

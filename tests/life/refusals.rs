@@ -190,8 +190,8 @@ fn state_without_valid_identity_is_rejected() {
     for bad in [&[][..], &good[..good.len() / 2], &flipped, b"{\"v\": 2}"] {
         fs::write(&file, bad).unwrap();
         let sentence = format!(
-            "{} is damaged (*); rename the state directory, then start again to join as a new \
-             member",
+            "{} is damaged (*); rename the state directory and restart the agent, which then joins \
+             as a new member",
             file.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);
@@ -206,8 +206,8 @@ fn state_without_valid_identity_is_rejected() {
     let etcd = folder.join("etcd");
     fs::rename(&etcd, folder.join("elsewhere")).unwrap();
     let sentence = format!(
-        "this member's etcd data in {} is missing, and no other member answers; start the other \
-         members first",
+        "cannot start etcd: its data in {} is missing; start the other members, so that this host \
+         can copy their data",
         folder.display()
     );
     host.refused(&host.words(&[]), 3, &sentence);

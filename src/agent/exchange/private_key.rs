@@ -31,7 +31,7 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot read the private key for sealed exports; using a temporary key instead"
+                "cannot read the private key that decrypts exports; using a temporary key instead"
             );
             return new_key();
         }

@@ -126,7 +126,7 @@ impl Publisher {
             && let Err(error) =
                 with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
         {
-            tracing::debug!(%error, "cannot remove this host's convergence record");
+            tracing::debug!(%error, "cannot remove this host's convergence status from the store");
         }
         for lease in state.lease.into_iter().chain(state.lifetimes.leases()) {
             if let Err(error) = with_timeout(self.store.revoke(lease)).await {

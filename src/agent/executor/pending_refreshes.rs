@@ -26,7 +26,8 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot remove the file that lists pending refreshes, so these refreshes are skipped"
+            "cannot delete the list of pending refreshes; ignoring the list, because its refreshes \
+             would run again at every start"
         );
         return Vec::new();
     }
@@ -50,7 +51,8 @@ impl Executor {
         let bytes = serde_json::to_vec(&lines).unwrap_or_default();
         let path = self.surroundings.state_dir.join(FILE);
         if let Err(error) = write_from_task(&path, bytes, Survives::Restart).await {
-            tracing::warn!(path = %path.display(), %error, "cannot save the pending refreshes");
+            tracing::warn!(path = %path.display(), %error, "cannot save the list of resources that \
+             still need a refresh");
         }
     }
 }

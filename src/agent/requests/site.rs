@@ -231,7 +231,7 @@ impl SiteRequests {
             tracing::debug!(
                 %host,
                 %error,
-                "cannot remove the convergence record"
+                "cannot remove the host's convergence status from the store"
             );
         }
     }

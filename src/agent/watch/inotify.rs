@@ -134,7 +134,7 @@ impl FileWatcherHandle {
     /// Stops watching for `id`. Earlier events may still be reported.
     pub async fn remove(&self, id: u64) {
         if self.commands.send(Command::Remove { id }).await.is_err() {
-            tracing::debug!("watch {id} was removed after the file watcher had stopped");
+            tracing::debug!("no need to remove watch {id}: the file watcher has already stopped");
         }
     }
 

@@ -21,15 +21,12 @@ Examples:
                                 also allow exports to the channel `vhosts`
   quorate cluster auth disable  let every host with a certificate write all keys
 
-Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host \
-by \
+Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host by \
 the name in its certificate. The export policy (`quorate exports policy`) defines what each host \
-may export. Resource \
-kinds that run programs or change the system, such as `exec`, need an `allow` rule in the \
-policy. \
-After `enable`, hosts publish their exports again. `enable` also creates a certificate for use \
-with etcdctl, and stores it next to the voter's own certificate. Both certificates expire \
-at the same time. To renew the certificate for etcdctl, run `enable` again.";
+may export. Dangerous resource kinds, such as `exec`, need an `allow` rule in the policy. After \
+`enable`, each host writes its exports to the store once more. `enable` also creates a certificate \
+for etcdctl, in the same directory as the voter's own certificate. The etcdctl certificate expires \
+together with the voter's certificate. To renew it, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -54,7 +51,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate of a machine that runs `quorate deploy` but no agent
+    /// Revoke the certificate of a machine that only runs `quorate deploy`
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]

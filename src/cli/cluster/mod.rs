@@ -29,8 +29,12 @@ mod status;
 mod token;
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 done; 1 no agent answers, or another error; 2 invalid command line; 3 request \
-rejected; 4 not finished in time.";
+Exit codes:
+  0  done
+  1  no agent answers, or another error occurred
+  2  invalid command line
+  3  the request was rejected
+  4  not finished in time";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -55,8 +59,12 @@ These commands send their request to the agent of this host. If several agents a
 select one with \
 --hostname or --prefix.
 
-Exit codes: 0 done; 1 no agent answers, or another error; 2 invalid command line; 3 request \
-rejected; 4 not finished in time.";
+Exit codes:
+  0  done
+  1  no agent answers, or another error occurred
+  2  invalid command line
+  3  the request was rejected
+  4  not finished in time";
 
 /// Arguments of `cluster`.
 #[derive(clap::Args)]
@@ -68,7 +76,7 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show all hosts and members, and the reason for any delayed membership change
+    /// Show the state of the cluster and the role of each host
     Status(status::Args),
     /// Show or set the desired number of voters
     Size(change::Size),

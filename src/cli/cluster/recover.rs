@@ -25,14 +25,11 @@ Examples:
   quorate cluster recover --snapshot FILE
                                          create a new cluster from a snapshot
 
-Run this command on one host only, and only if you cannot start the lost hosts again. The \
-command \
+Run this command on one host only, and only if you cannot start the lost hosts again. The command \
 fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
-etcd data is copied to archive/ in the state directory. If other hosts are running or come back \
-later, they rejoin automatically. With --snapshot, they do not rejoin automatically: run \
-`quorate cluster rejoin` on \
-each of them. If this \
-host's agent is running, the command restarts it.";
+etcd data is copied to archive/ in the state directory. The other hosts rejoin automatically, \
+unless you restore a snapshot. After a restore, the output says what to run on the other hosts. If \
+this host's agent is running, the command restarts it.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event
 /// reports a restart.
@@ -44,11 +41,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Use this host's data even if another host has newer data; as a confirmation, HOST must be
-    /// the name of this host
+    /// Recover from the local data even if another host has newer data. To confirm this, give the
+    /// name of the local host
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
-    /// New peer URLs of this host; not needed if the agent is running
+    /// New peer URLs of this host. If the agent is running, the command uses the agent's URLs by
+    /// default
     #[arg(
         long,
         visible_alias = "peer-urls",
@@ -67,8 +65,8 @@ struct Wanted {
     /// Restore the cluster from the data of this host
     #[arg(long)]
     lost_quorum: bool,
-    /// Restore the cluster from the data of this host, after the addresses of all hosts have
-    /// changed
+    /// Restore the cluster from the data of this host. Use this option if all hosts have new
+    /// addresses
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

@@ -17,17 +17,52 @@ If the cluster has no quorum, the command shows the last state that the agent kn
 
 JSON output:
   {\"v\": 1, \"at\": SECONDS, \"host\", \"role\", \"reason\", \"cluster\": {...}}
-  cluster  uuid, desired, voters, up, quorum, tolerance (null without a quorum),
-           leader, decides (the host that decides membership changes),
-           pending (the change in progress), hosts, note, readable (whether the
-           store answers)
-  host     host, role, agent (version, started, pid, etcd), member (id, up,
-           leader, since, health, client, peer), why (reasons for its role)
-  health   version, term, index, applied, lag, db_bytes, db_used_bytes
-Later versions can add keys, but do not remove any.
 
-Exit codes: 0 the cluster has a quorum; 1 it has none, or no agent answers; 2 invalid command \
-line; 3 the agent is not in a cluster.";
+Keys of `cluster`:
+  uuid       unique ID of the cluster
+  desired    desired number of voters
+  voters     current number of voters
+  up         number of voters that answer
+  quorum     true if the cluster has a quorum
+  tolerance  how many voters can fail, or null if there is no quorum
+  leader     the host whose etcd is the leader
+  decides    the host whose agent decides on membership changes
+  pending    the membership change that is in progress
+  readable   true if the store answers
+  note       a remark about the state of the cluster
+  hosts      one entry for each host
+
+Keys of a host:
+  host, role     name of the host, and its role in the cluster
+  why            the reasons why the host keeps this role
+  agent.version  version of quorate
+  agent.etcd     version of etcd
+  agent.started  when the agent started
+  agent.pid      process ID of the agent
+  member.id      ID of the etcd member
+  member.up      true if the member answers and knows a leader
+  member.since   when the member last went up or down
+  member.leader  true if the member is the leader
+  member.client  client URLs of the member
+  member.peer    peer URLs of the member
+  member.health  the status that etcd reports (see below)
+
+Keys of `member.health`:
+  version        version of etcd
+  term           current Raft term
+  index          index of the last entry in the Raft log
+  applied        index of the last entry that the member has applied
+  lag            how many entries the member is behind
+  db_bytes       size of the database
+  db_used_bytes  how much of the database is in use
+
+Later versions of quorate may add keys, but will not remove any.
+
+Exit codes:
+  0  the cluster has a quorum
+  1  the cluster has no quorum, or no agent answers
+  2  invalid command line
+  3  the agent is not in a cluster";
 
 /// Arguments of `cluster status`.
 #[derive(clap::Args)]

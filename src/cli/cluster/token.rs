@@ -22,9 +22,9 @@ Examples:
   quorate deploy --seeds https://h1:2379 --token-file token site/
                          deploy from that machine
 
-The token identifies the cluster's CA, and the joining host trusts only this CA. The joining \
-host requests its certificate from a host given in --seeds. The port for this request is the \
-seed's client port + 2, normally 2381. To use another port, set --join-port on all hosts.";
+The token identifies the cluster's CA, and the joining host trusts only this CA. The joining host \
+requests its certificate from a host given in --seeds. This request normally goes to port 2381, \
+which is the seed's client port plus 2. To use another port, set --join-port on all hosts.";
 
 /// Arguments of `cluster token`.
 #[derive(clap::Args)]
@@ -39,8 +39,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=1000))]
     uses: u16,
-    /// Allow the new hosts to use this DNS name or IP address even if other hosts use it too, for
-    /// example behind NAT
+    /// Allow several hosts to have this DNS name or IP address in their certificates, for example
+    /// behind NAT
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
     /// Create a token for running `quorate deploy` on a machine that has no agent

@@ -43,29 +43,35 @@ const NOTHING_DEPLOYED: &str = "; nothing was deployed";
 const EXAMPLES: &str = "\
 Examples:
   quorate deploy plan site/               show what would change on each host
-  quorate deploy site/                    update all hosts that follow deploys
+  quorate deploy site/                    deploy to all hosts
   quorate deploy --on h1 site/            deploy to h1 only
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
   quorate deploy status                   show which host runs which deploy
   quorate deploy rollback                 undo the newest deploy
   quorate deploy ./status                 deploy a directory named `status`
 
-A host follows deploys if its agent was started with `quorate run empty`. Each such host applies \
-the file HOST.yaml (named after the host) from the deployed directory. If that file is missing, \
-the host applies site.yaml. Relative paths in `source`, \
-`template`, \
-`fragments`, `input` and `inputs` refer to files in the directory. Permission to deploy is \
-equivalent to root access on every host that follows deploys.";
+Deploys apply only to hosts whose agent was started with `quorate run empty`. Each of these hosts \
+looks for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. \
+If that file is missing, it uses site.yaml. Relative paths in `source`, `template`, `fragments`, \
+`input` and `inputs` refer to files in the directory. Anyone who can deploy has root access to all \
+of these hosts.";
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 all online hosts have converged; 1 nothing was deployed; 2 invalid command line; 6 \
-deployed, but a host failed, rejected the deploy, went offline, or was not ready in time; 130 \
-interrupted.";
+Exit codes:
+  0    all online hosts have converged
+  1    nothing was deployed
+  2    invalid command line
+  6    the deploy was stored, but a host had a problem: it failed, rejected the
+       deploy, went offline, or was not ready in time
+  130  interrupted";
 
 /// The exit codes of the subcommands that only read from the store.
 const READ_EXIT_CODES: &str = "\
-Exit codes: 0 the command succeeded, even if hosts have failures; 1 the command failed; 2 invalid \
-command line; 130 interrupted.";
+Exit codes:
+  0    the command succeeded, even if hosts have failures
+  1    the command failed
+  2    invalid command line
+  130  interrupted";
 
 const STATUS_HELP: &str = "\
 Examples:
@@ -74,14 +80,24 @@ Examples:
 
 JSON output:
   {\"v\": 1, \"newest\": {\"id\", \"record\"}, \"hosts\": [{\"host\", \"state\", \"text\"}]}
-  state  converged, busy, failed, rejected, offline,
-         kept (the host runs a deploy that is no longer in the store),
-         silent (the host has not reported yet),
-         own-file (the host runs its own graph file),
-         too-old (the host needs a newer quorate)
 
-Exit codes: 0 the command succeeded; 1 the command failed; 2 invalid command line; 6 --check found \
-a problem; 130 interrupted.";
+Values of `state`:
+  converged  the host has applied its deploy without failures
+  busy       the host is still fetching or applying its deploy
+  failed     the host runs its deploy, but some resources have failed
+  rejected   the host cannot use its deploy
+  offline    the host's agent is not running
+  kept       the host runs a deploy that is no longer in the store
+  silent     the host has not reported its state yet
+  own-file   the host runs its own graph file
+  too-old    the host needs a newer version of quorate
+
+Exit codes:
+  0    the command succeeded
+  1    the command failed
+  2    invalid command line
+  6    --check found a problem
+  130  interrupted";
 
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
@@ -117,14 +133,14 @@ struct Submit {
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// If this deploy cuts a host off from the cluster, the host returns to its previous deploy
-    /// after SECONDS; 0 means never [default: 120]
+    /// If a host cannot reach the cluster after applying the deploy, it reverts to its previous
+    /// deploy after SECONDS; 0 means never [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
     /// Description of the deploy, shown by `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Deploy even if the same content was rolled back earlier, or a host rejected it
+    /// Deploy the files even if they were rolled back or rejected earlier
     #[arg(long)]
     again: bool,
     /// Deploy only if the newest existing deploy has this number; with 0, deploy only if there are
@@ -178,7 +194,7 @@ enum Verb {
     /// Show which deploy each host runs
     #[command(after_help = STATUS_HELP)]
     Status {
-        /// Exit with code 6 if a host is offline, has failures, or does not run its deploy yet
+        /// Exit with code 6 if a host is offline, has failures, or has not applied its deploy yet
         #[arg(long)]
         check: bool,
         /// Print one JSON document

@@ -89,12 +89,13 @@ enum Verb {
     /// Remove the exports of offline hosts from the store
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
-         web9\n\nOther hosts keep the resources that they collected from these exports, unless \
-         their collect rule has `gone: remove`. Collected files are also removed if they are in \
-         a directory with `purge: true`.\n\n{EXIT_CODES}"
+         web9\n\nOther hosts normally keep the resources that they collected from these exports. A \
+         host removes such a resource in two cases: its collect rule has `gone: remove`, or the \
+         resource is a file in a directory with `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
-        /// Remove the expired exports of offline hosts, and all exports of decommissioned hosts
+        /// Remove exports whose lifetime has ended while their host was offline. Also remove all
+        /// exports of decommissioned hosts
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
         /// Remove all exports of HOST, even those with `lifetime: permanent`

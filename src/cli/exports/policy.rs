@@ -34,10 +34,9 @@ Example of a policy file:
   - deny: {}
 
 The first matching rule decides whether an export is allowed. An omitted condition matches every \
-export. If no \
-rule matches or there is no policy, the export is allowed. However, resource kinds that run \
-programs or change the system, such as `exec`, need an `allow` rule. \
-A new policy takes effect immediately, on both exporting and collecting hosts.";
+export. Dangerous resource kinds, such as `exec`, always need an `allow` rule. All other kinds are \
+allowed unless a rule denies them. A new policy takes effect immediately, on both exporting and \
+collecting hosts.";
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]

@@ -27,7 +27,7 @@ pub enum TlsError {
         other: &'static str,
     },
     /// A URL has `http`, but another option needs TLS.
-    #[error("{url} does not use TLS, but {asks} requires it; use https:// in all URLs")]
+    #[error("{url} does not use TLS, although {asks} requires TLS; use https:// in all URLs")]
     Mixed {
         /// The URL without TLS.
         url: String,
@@ -139,8 +139,8 @@ pub enum TlsError {
     NoCertificate,
     /// This host has no certificate, because its cluster was created without TLS.
     #[error(
-        "this host belongs to a cluster without TLS, so it has no certificate; start the agent \
-         with http:// URLs again; to use TLS, create a new cluster with https:// URLs"
+        "this host belongs to a cluster without TLS; change its URLs back to http://, or create a \
+         new cluster with https:// URLs"
     )]
     PlainCluster,
     /// An untrusted CA issued the seed's certificate.
@@ -204,7 +204,8 @@ pub enum TlsError {
     },
     /// The seed rejects this host's certificate.
     #[error(
-        "{url} rejects the certificate of this host ({alert}); that seed trusts a different CA"
+        "{url} rejects the certificate of this host ({alert}); the seed at this URL trusts a \
+         different CA"
     )]
     SeedRefusesOurs {
         /// The seed.

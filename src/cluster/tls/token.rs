@@ -189,8 +189,8 @@ pub enum JoinRefusal {
     Stranger,
     /// The host is not a member, but requested a member certificate or the CA's key.
     #[error(
-        "{host} did not present a member's certificate; only members may request a member \
-         certificate or the CA's key"
+        "{host} has not proved that it is a member; only members may request a member certificate \
+         or the CA's key"
     )]
     NoMember {
         /// The host.
@@ -198,8 +198,8 @@ pub enum JoinRefusal {
     },
     /// The name or address belongs to another host.
     #[error(
-        "`{}` belongs to {owner}; advertise a name or address that is unique to {host}, or create \
-         the token with `quorate cluster token --shared {}`",
+        "the address `{}` is already used by {owner}; give {host} an address of its own, or allow \
+         sharing with `quorate cluster token --shared {}`",
         shown(name),
         shown(name)
     )]

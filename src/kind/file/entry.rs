@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// file changed during the copy.
 #[derive(Debug, Error)]
 #[error(
-    "the source's actual size differs from its reported size; if a program was writing to \
-     the source, try again; if the kernel generates the source, use an `exec` to copy it"
+    "the source does not have the expected size; try again if another program was writing to it; \
+     to copy a file from /proc or /sys, use an `exec` resource"
 )]
 pub(in crate::kind) struct Unsteady;
 

@@ -46,8 +46,9 @@ impl Spared {
             write_state(&self.note, &render(&found)).map_err(failed)?;
             if !found.is_empty() {
                 tracing::warn!(
-                    "file[{}/]: `purge` keeps {} for now, because other hosts may have exported \
-                     these files; if you do not need the files, delete them yourself",
+                    "file[{}/]: `purge` keeps {} for now, because these files may belong to \
+                     exports that have not arrived yet; if you do not need the files, delete them \
+                     yourself",
                     self.directory.display(),
                     shown(&found)
                 );

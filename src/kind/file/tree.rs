@@ -126,9 +126,15 @@ impl Step {
 /// Why an entry cannot be changed safely. In messages, this text follows the path.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
-    #[error("is a directory, but its source is not; add `force: true` to replace it")]
+    #[error(
+        "is a directory, but its source is not a directory; to replace the directory, add `force: \
+         true`"
+    )]
     IsDirectory(PathBuf),
-    #[error("is not a directory, but its source is; add `force: true` to replace it")]
+    #[error(
+        "is not a directory, but its source is a directory; to replace the existing file, add \
+         `force: true`"
+    )]
     NotDirectory(PathBuf),
     #[error("is a device, socket or pipe; remove it, or add `force: true` to replace it")]
     IsSpecial(PathBuf),

@@ -110,8 +110,8 @@ pub(crate) enum Verb {
     /// Save the data of a cluster to a file, or start a cluster from such a file
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Remove a cluster and its data; the data is kept if you started the cluster with `up
-    /// --persist`
+    /// Remove a cluster. Its data is deleted too, unless you started the cluster with
+    /// `up --persist`
     Down {
         /// Remove all clusters that `cargo xtask` has created
         #[arg(long)]

@@ -324,7 +324,7 @@ async fn claim(
     let earlier = earlier.map(|earlier| earlier.revision);
     let done = store.txn(writes::control(&wanted, earlier, host.lease)).await?;
     if done.applied {
-        tracing::info!(term = wanted.term, "this host is the controller now");
+        tracing::info!(term = wanted.term, "this host now controls the cluster's membership");
         fault::point("claims");
     }
     if !done.applied && done.repeated {

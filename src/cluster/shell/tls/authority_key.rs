@@ -72,7 +72,7 @@ async fn enter(agent: &Context) {
     while agent.tls.holds_key()
         && let Err(Denied::Unable(why)) = grant::enter(agent, &agent.tls.host, &key).await
     {
-        tracing::debug!(why, "cannot record this host's certificate yet");
+        tracing::debug!(why, "cannot register this host's certificate in the store yet");
         tokio::time::sleep(AGAIN).await;
     }
 }

@@ -166,9 +166,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
-                tracing::warn!(
-                    "cannot save the setting that restricts the peer port to cluster members: {why}"
-                );
+                tracing::warn!("cannot save the access restriction of the peer port: {why}");
             }
         }
     };
