@@ -52,7 +52,7 @@ pub const TABLE: &[Metric] = &[
 /// The upper bounds of the buckets of `quorate_run_seconds`, in milliseconds.
 const BOUNDS_MS: [u32; 10] = [1, 5, 10, 50, 100, 500, 1_000, 5_000, 30_000, 120_000];
 
-/// Counts since the start of the agent.
+/// The number and duration of resource runs since the agent started.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     runs: BTreeMap<(String, &'static str), u64>,

@@ -58,18 +58,18 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// False if the graph leaves out exports that this host may have applied earlier. The agent
-    /// must then leave the resources from those exports unchanged.
+    /// Whether the graph is complete. False if an export cannot be applied now, but may have been
+    /// applied earlier. The agent must not touch anything that was created from such an export.
     pub(crate) is_whole: bool,
-    /// True if the graph equals the previous graph, or differs only in field values of collected
-    /// resources. The exports of this host are then unchanged.
+    /// True if the previous graph was reused, with at most new field values in collected resources.
+    /// The graph file is then unchanged, and so are the exports that it declares.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// Collected resources that the agent records on disk. After a restart, the agent removes each
-    /// recorded resource that no host exports any more.
+    /// Collected resources that must be removed when their export is withdrawn. The agent saves
+    /// this list on disk, in case an export is withdrawn while the agent is stopped.
     pub(crate) pending_removals: Vec<Collected>,
 }
 
@@ -81,24 +81,25 @@ pub(crate) struct Planner {
     graph: Arc<Graph>,
     /// A warning if a `hosts` list has this host's name with the wrong capitalization.
     misnamed: Option<String>,
-    /// The resources of other hosts that this host applies.
+    /// The resources that this host has collected from other hosts and now applies.
     collected: Vec<Collected>,
-    /// The resources that were removed since the last step. The next field, `accepted`, lists the
-    /// rules whose current exports an operator has accepted since the last step.
+    /// The resources that were removed since the last call to [`Planner::step`].
     removed: Vec<ResourceId>,
+    /// The rules for which [`Planner::accept`] has succeeded since the last step.
     accepted: Vec<Arc<str>>,
-    /// This field and the three below describe the last step, even if that step returned no graph.
+    /// Whether some exports have not been read from the store yet. [`Planner::step`] updates this
+    /// field and the three below, even if compiling the graph fails.
     is_unread: bool,
     is_waiting: bool,
     next_look: Option<Duration>,
     judged: usize,
 }
 
-/// The input from which the last graph was computed, without the exports.
+/// The input from which the last graph was computed. The exports are not stored here.
 #[derive(Clone)]
 struct MadeOf {
-    /// The parsed graph file. The pointer is weak so that an edit can change the `Program` without
-    /// copying it.
+    /// The parsed graph file. With a strong pointer here, the `Program` would be shared, and each
+    /// edit would have to copy it.
     program: Weak<Program>,
     me: ThisHost,
     site: Arc<Site>,
@@ -124,8 +125,8 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner. `pending_removals` lists resources from earlier runs of the agent. The
-    /// planner removes such a resource once no host exports it.
+    /// Creates a planner. Pass the list that the agent saved from [`Plan::pending_removals`] before
+    /// it restarted. Each listed resource is removed once its export has been withdrawn.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -146,8 +147,9 @@ impl Planner {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
-            // Check for duplicates before the rules are evaluated. A rejected program must not
-            // change the rules' timers, or the exports that each rule remembers.
+            // Check for duplicate resources before evaluating the collect rules. Evaluating updates
+            // each rule's state, such as its timers, and a rejected program must not change that
+            // state.
             declared_twice(&program.on_host(me))?;
         }
         let removed = std::mem::take(&mut self.removed);
@@ -209,9 +211,10 @@ impl Planner {
         graph::amend_collected(&self.graph, &applied)
     }
 
-    /// Updates these local resources in the current graph. Returns `None` if the edit may affect
-    /// other resources; the caller must then use [`Planner::step`]. Call this only if the graph
-    /// file has no collect rules, because the results of such rules depend on the local resources.
+    /// Replaces local resources in the current graph by their edited versions. Returns `None` if
+    /// the edit may affect other resources; the caller must then use [`Planner::step`]. Call this
+    /// only if the graph file has no collect rules, because the results of such rules depend on the
+    /// local resources.
     pub(crate) fn amend(
         &mut self,
         resources: &[ResourceSpec],
@@ -233,17 +236,20 @@ impl Planner {
     pub(crate) fn removed(&mut self, id: &ResourceId) {
         self.collected.retain(|one| one.id != *id);
         self.removed.push(id.clone());
-        // The graph still contains the resource, so the next step must compile a new graph.
+        // The resource is gone from `collected`, but is still in the graph. Force the next step to
+        // compile a new graph.
         self.made_of = None;
     }
 
-    /// Whether the last plan was made from exactly this program, for this host with these labels.
+    /// Whether the last plan was made from the same `Arc` as `program`, and from host data equal to
+    /// `me`.
     pub(crate) fn is_of(&self, program: &Arc<Program>, me: &ThisHost) -> bool {
         let same = |of: &MadeOf| std::ptr::eq(of.program.as_ptr(), Arc::as_ptr(program));
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
 
-    /// Records that `program` has the same content as the program of the last plan.
+    /// Makes the planner treat `program` as the program of the last plan. Both must have the same
+    /// content.
     pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
         self.collector.program_is_now(program);
         if let Some(of) = &mut self.made_of {
@@ -251,9 +257,9 @@ impl Planner {
         }
     }
 
-    /// Overrides the `max_drop` limit of a rule. The next step applies the rule's current exports,
-    /// even though too many exports have disappeared. Returns false if `max_drop` is not currently
-    /// blocking the rule's changes.
+    /// Accepts the loss of many exports at once. If more exports disappear than a rule's `max_drop`
+    /// allows, the rule keeps its previous exports. After this call, the next plan uses the
+    /// remaining exports instead. Returns whether the rule was keeping its previous exports.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -265,8 +271,8 @@ impl Planner {
         &self.collected
     }
 
-    /// The time at which the next step is due, even if nothing changes. Uses the same clock as
-    /// [`Planner::step`].
+    /// When [`Planner::step`] must be called again at the latest, even with unchanged input. Uses
+    /// the same clock as that method.
     pub(crate) fn next_look(&self) -> Option<Duration> {
         self.next_look
     }
@@ -281,7 +287,8 @@ impl Planner {
         self.is_waiting
     }
 
-    /// How many exports the rules evaluated in the last step. They evaluate only changed exports.
+    /// The number of exports that were checked against the rules in the last step. Unchanged
+    /// exports are not checked again.
     pub(crate) fn judged(&self) -> usize {
         self.judged
     }
@@ -336,8 +343,8 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. The parser has already checked the
-/// resources without `hosts` for duplicates.
+/// Reports resources that are declared twice on this host. The parser has already reported such
+/// duplicates, except where a declaration has the key `hosts`.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {
         return Ok(());
@@ -356,7 +363,8 @@ fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if found.is_empty() { Ok(()) } else { Err(found) }
 }
 
-/// Whether a rule has `before`, `after` or `notify`. The resulting edges depend on the exports.
+/// Whether a rule has `before`, `after` or `notify`. The edges from such a rule can change whenever
+/// the exports change.
 fn asks_for_order(rule: &CollectRule) -> bool {
     match rule {
         CollectRule::Legacy { .. } => false,

@@ -75,8 +75,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(format!("the key `{key}`{own}"))
 }
 
-/// The settings that can conflict with other resources. A resource with `skiplessthan` never
-/// conflicts, because it only raises the stored value.
+/// The settings that are compared to find conflicts between resources. If the field `skiplessthan`
+/// is set, the resource only ever raises the stored value, so it never conflicts.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -98,8 +98,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Kv { key, value, mapped, skip }) as Arc<dyn Resource>)
 }
 
-/// The key in the store, and whether each host has its own value (`mapped`). For a `mapped` key,
-/// the caller must append the host name.
+/// Returns the key in the store and the value of the field `mapped`. If `mapped` is true, each host
+/// has its own key, and the caller must append the host name.
 fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     let key = reader.text("key").unwrap_or(id.name());
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
@@ -142,7 +142,7 @@ fn number(text: &str) -> Option<i64> {
 
 #[derive(Debug)]
 struct Kv {
-    /// The key in the store. With `mapped`, each run appends the host name to it.
+    /// The key in the store. If `mapped` is true, the key actually used is `KEY/HOST`.
     key: String,
     value: Option<String>,
     mapped: bool,
@@ -160,14 +160,17 @@ enum Action {
 /// The result of one attempt to read and then write the key.
 enum Tried {
     Done(Outcome),
-    /// The store rejected the write, because the key changed after the read. If the answer to a
-    /// write is lost, the write is sent again, and the first copy may itself have changed the key.
-    /// Only in that case is the string set. It describes the write.
+    /// The store rejected the write, because the key changed after the read.
+    ///
+    /// A write is sent again if its answer is lost. The first request may then have changed the
+    /// key, so that the second is rejected. If the write was sent more than once, this variant
+    /// holds a description of the write.
     Refused(Option<String>),
 }
 
 impl Kv {
-    /// The change that is needed if the store contains `stored`. A refresh ignores `skiplessthan`.
+    /// Decides how to change the key, given its current value. If the field `skiplessthan` is set,
+    /// a greater value in the store is left alone, except during a refresh.
     fn plan(&self, stored: Option<&[u8]>, refresh: bool) -> Action {
         let Some(wanted) = &self.value else {
             return if stored.is_some() { Action::Remove } else { Action::Leave };
@@ -182,8 +185,9 @@ impl Kv {
         }
     }
 
-    /// Whether `skiplessthan` keeps the stored value. In a numeric comparison, a stored value that
-    /// is not a number is always replaced.
+    /// Whether to skip the write because the field `skiplessthan` is set and the stored value is at
+    /// least `wanted`. The values are compared as text or as numbers. When they are compared as
+    /// numbers, a non-numeric stored value is always replaced.
     fn skips(&self, stored: &[u8], wanted: &str) -> bool {
         let order = match self.skip {
             Skip::Never => None,
@@ -208,9 +212,9 @@ impl Kv {
         let mut unsure = None;
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
-                // The key already has the wanted value. `unsure` is set if the previous attempt
-                // sent its write twice and the second copy was rejected. In that case, the first
-                // copy changed the key, so report a change.
+                // The key already has the wanted value, possibly because of this run. Suppose the
+                // previous attempt wrote the key, but the answer was lost. The write was sent again
+                // and rejected. Then `unsure` is set, and the run reports a change.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }

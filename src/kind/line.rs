@@ -59,7 +59,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
-    // Collecting this kind is dangerous, because it can edit any file, for instance `/etc/passwd`.
+    // A collected `line` resource is dangerous: it can edit any file, for instance `/etc/passwd`.
     power: Power::Powerful,
     inverse,
     subject,
@@ -69,7 +69,7 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("line", FIELDS, build)
 };
 
-/// The fields that undo a `line`: the same line with `state: absent`.
+/// The fields of a resource that removes the line again: the same fields, with `state: absent`.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.insert("state", Value::Str("absent".to_owned()));

@@ -7,9 +7,11 @@ pub enum Aspect {
     Exists(bool),
     /// The complete content.
     Whole(String),
-    /// Where the complete content comes from. The content itself is unknown until a run reads it.
+    /// The origin of the file's content, such as the path of a source file. The content itself is
+    /// unknown until the resource runs.
     Made(String),
-    /// A line, and whether the content must include it.
+    /// One line of a file. The flag is true if the line must be present, and false if it must be
+    /// absent.
     Part(String, bool),
     /// Another attribute, by field name.
     Attribute(&'static str, String),
@@ -20,8 +22,9 @@ pub enum Aspect {
 pub struct Conflict {
     /// Name of the setting.
     pub about: &'static str,
-    /// Whether the conflict is certain. For example, a conflict between a `file` with `source` and
-    /// a `line` is uncertain, because the source may contain the line.
+    /// False if the conflict is only possible. Suppose one resource copies a file, and another adds
+    /// a line to the copy. They conflict only if the original lacks that line, which is not known
+    /// yet.
     pub certain: bool,
 }
 
@@ -42,8 +45,8 @@ fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
         (Whole(a), Whole(b)) | (Made(a), Made(b)) => (a != b).then_some("content"),
         (Whole(_), Made(_)) | (Made(_), Whole(_)) => Some("content"),
         (Part(a, there), Part(b, other)) => (a == b && there != other).then_some("`state`"),
-        // One resource sets the whole content, and the other is a `line`. They conflict if the
-        // content lacks a wanted line or contains an unwanted one.
+        // One resource declares the whole content, and the other manages a single line. They
+        // conflict if the content lacks a wanted line or contains an unwanted one.
         (Whole(all), Part(one, there)) | (Part(one, there), Whole(all)) => {
             (all.lines().any(|line| line == one) != *there).then_some("content")
         }

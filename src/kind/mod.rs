@@ -1,8 +1,8 @@
 //! The resource kinds and their shared code. Each kind has its own file or directory.
 //!
-//! A kind has three parts: a table of fields and functions, code that plans the needed changes, and
-//! code that makes them. To add a kind, write its module and list the kind in [`all`]. A kind knows
-//! neither the graph nor other resources.
+//! Each kind is described by a [`Kind`] value, which lists its fields and functions. The rest of
+//! its module plans the needed changes and makes them. To add a kind, write its module and list the
+//! kind in [`all`]. A kind knows neither the graph nor other resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -65,7 +65,8 @@ pub enum FieldType {
     Str,
     /// `true`/`false`, `yes`/`no`, `on`/`off`, unquoted.
     Bool,
-    /// An unquoted whole number. `0x`, `0b`, a leading zero for octal, and `_` work as in YAML 1.1.
+    /// An unquoted whole number, written as in YAML 1.1. Examples: `0x1f`, `0b101`, `0644` (octal)
+    /// and `1_000`.
     Int,
     /// A list of scalars.
     StrList,
@@ -91,8 +92,8 @@ pub enum Power {
     Inert,
     /// Writes content below a path.
     Content,
-    /// Runs programs or changes the system. A collect rule in mgmt's format never collects such a
-    /// resource.
+    /// Runs programs or changes the system. Such a resource can be collected only by a rule with
+    /// `allow: [power]`.
     Powerful,
 }
 
@@ -168,14 +169,14 @@ impl Kind {
     }
 
     /// The fields that say where a resource acts, such as `path`. The agent derives access rights
-    /// and automatic edges from these fields before any resource runs. So these fields cannot
-    /// receive values with `recv`.
+    /// and automatic edges from these fields before any resource runs. Values from `recv` arrive
+    /// only after the sender has run, so `recv` cannot set these fields.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
 
-    /// The names of the fields that hold paths of input files. In a graph file, a relative path in
-    /// such a field is relative to the directory of the graph file.
+    /// The names of the fields that hold paths of input files. A relative path in such a field is
+    /// resolved against the directory of the graph file.
     pub fn inputs(&self, fields: &Fields) -> &'static [&'static str] {
         (self.inputs)(fields)
     }
@@ -191,21 +192,26 @@ impl Kind {
         self.power
     }
 
-    /// Returns the fields that undo a resource. When no host exports the resource any more, the
-    /// collecting host applies these fields one time. `None` if the kind cannot be undone.
+    /// Returns the fields of the opposite resource, for example the same file with `state: absent`.
+    /// When an export is withdrawn, the collecting host can run the opposite resource once to clean
+    /// up. `None` if the kind cannot be undone.
     pub fn inverse(&self, fields: &Fields) -> Option<Fields> {
         (self.inverse)(fields)
     }
 
-    /// The object that a resource manages, such as a store key or one line of a file. `None` if
-    /// the resource manages the whole path in [`Resource::hints`]. When an export is withdrawn, the
-    /// collecting host does not remove an object that another resource still manages.
+    /// Identifies what the resource manages, if that is not a whole file or directory. Examples are
+    /// a store key and one line of a file. Otherwise returns `None`, and [`Resource::hints`] gives
+    /// the path.
+    ///
+    /// The result shows whether two resources manage the same thing. A host that cleans up after a
+    /// withdrawn export must not remove anything that another resource still manages.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
 
-    /// A name for the whole object that a resource changes, used to find conflicts. For example,
-    /// all `line` resources of one file return the path of that file.
+    /// Names the file or store key that the resource writes to. Two resources are checked for
+    /// conflicts if this name is equal. For example, all `line` resources of one file return the
+    /// path of that file.
     pub fn keeps(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.keeps)(id, fields)
     }
@@ -215,8 +221,9 @@ impl Kind {
         (self.aspects)(id, fields)
     }
 
-    /// Advice for the user if another program or host keeps undoing the resource's changes. `None`
-    /// if repeated changes may have another cause, such as a source file that keeps changing.
+    /// Advice to show if the resource has to repair its object again and again. The advice blames
+    /// another program or host. `None` if repeated repairs can be normal for this resource, as for
+    /// a copy of a frequently updated file.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -243,13 +250,12 @@ impl Kind {
 /// An event after which a resource has to be checked again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Watch {
-    /// Changes of a path: creation, removal, moves, content and attributes. This includes missing
-    /// or moved parent directories. With `children`, it also includes events of the directory's
-    /// direct entries.
+    /// Changes of a path: creation, removal, moves, content and attributes. Creating or moving a
+    /// parent directory also counts.
     Path {
         /// The absolute path, without a trailing slash.
         path: Arc<Path>,
-        /// Report events of direct entries too.
+        /// Whether to also report events for the entries of the directory, one level deep.
         children: bool,
     },
     /// Changes of a directory, as for [`Watch::Path`], and of everything below the directory. Links
@@ -293,8 +299,8 @@ pub struct Context {
     pub host: HostName,
     /// The labels that an operator gave this host. `None` until the agent knows them.
     pub labels: Option<Arc<BTreeMap<String, String>>>,
-    /// The agent's private state directory. Its subdirectory `kinds/` holds the kinds' data that
-    /// must survive a restart.
+    /// The agent's private state directory. Kinds use the subdirectory `kinds/` for data that must
+    /// survive a restart.
     pub state_dir: Arc<Path>,
     /// Whether the run may make changes. Otherwise it only checks.
     pub apply: bool,
@@ -304,33 +310,37 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Announces to the file watcher each file that the run renames into place. An announced rename
-    /// does not trigger another run.
+    /// Must be used to rename a temporary file into place. The file watcher then knows that this
+    /// resource caused the event, and does not trigger another run.
     pub mover: MoveAnnouncer,
     /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
-    /// The directory that the resource's path must stay inside. It is normalized and absolute. This
-    /// field is set if another host has chosen the part of the path below that directory.
+    /// If set, the resource's path must stay inside this directory, which is normalized and
+    /// absolute. It confines a collected resource, because the exporting host can influence that
+    /// resource's path.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
 }
 
-/// The values that one run sends to other resources. Only keys that [`Kind::sends`] lists are sent.
+/// The values that one run sends to other resources. A value is sent only if its key is listed in
+/// [`Kind::sends`].
 #[derive(Clone, Debug, Default)]
 pub struct SentValues(Arc<Mutex<(Fields, Withheld)>>);
 
-/// The keys whose values a run cannot send. Each key maps to the reason and to advice for the user.
+/// Explains why some values cannot be sent to other resources. Maps the name of each such value,
+/// such as `stdout`, to the reason and advice for the user.
 pub type Withheld = BTreeMap<&'static str, &'static str>;
 
 impl SentValues {
-    /// Sends this value under this key if the run succeeds.
+    /// Stores a value under the name `key`. If the run succeeds, other resources can receive the
+    /// value.
     pub fn put(&self, key: &str, value: Value) {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Records why the value under this key is not sent. A message shows `why` directly after the
-    /// key, so `why` has the form `is PROBLEM; NEXT STEP`.
+    /// Records that the value named `key` cannot be sent. The parameter `why` must continue a
+    /// sentence that starts with that name. Example: `is longer than 64 KiB; write it to a file`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }
@@ -340,7 +350,7 @@ impl SentValues {
         std::mem::take(&mut self.lock().0)
     }
 
-    /// Returns and removes the reasons for values that are not sent.
+    /// Returns and removes everything that [`SentValues::withhold`] has recorded.
     pub fn take_withheld(&self) -> Withheld {
         std::mem::take(&mut self.lock().1)
     }
@@ -383,28 +393,29 @@ impl PathsInGraph {
         PathsInGraph { copies: Arc::new(LazyLock::new(Box::new(make))), ..self }
     }
 
-    /// The directories that resources copy from a source. Such a resource also manages the content
-    /// of its directory.
+    /// The managed directories that are copies of a source directory. The resource that makes such
+    /// a copy also manages everything inside the copy.
     pub(crate) fn copies(&self) -> &BTreeSet<PathBuf> {
         &self.copies
     }
 
-    /// Sets whether the list is complete. `whole` is false while exports of other hosts may still
-    /// add paths.
+    /// Sets whether the list of managed paths is complete. Pass false while this host may still
+    /// collect more resources from other hosts.
     #[must_use]
     pub fn as_known(self, whole: bool) -> Self {
         PathsInGraph { whole, ..self }
     }
 
-    /// Sets whether the list is reliable. `sure` is false if the list may lack paths, either
-    /// because the state directory was lost or because `--collect` was omitted.
+    /// Sets whether an unlisted path is certainly unmanaged. Pass false if the state directory was
+    /// lost or `--collect` was omitted. Files that this host collected earlier may then be missing
+    /// from the list.
     #[must_use]
     pub fn as_sure(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether the list is reliable (see [`PathsInGraph::as_sure`]). With an unreliable list,
-    /// `purge` keeps the files that already existed at its first run.
+    /// Whether an unlisted path is certainly unmanaged (see [`PathsInGraph::as_sure`]). While this
+    /// is false, a directory with `purge` keeps the files that existed before the first purge.
     pub fn is_sure(&self) -> bool {
         self.sure
     }
@@ -443,12 +454,14 @@ pub trait Resource: Send + Sync + Debug {
     fn event_is_change(&self) -> bool {
         false
     }
-    /// Whether the resource depends on the paths that other resources manage, as a purge does. Such
-    /// a resource runs again whenever the graph is replaced.
+    /// Whether the resource needs to know all managed paths. For example, a directory with `purge`
+    /// needs them to remove only unmanaged files. Such a resource runs again whenever the graph is
+    /// replaced.
     fn depends_on_managed_paths(&self) -> bool {
         false
     }
-    /// Whether the resource copies a directory with its content to the path in [`Resource::hints`].
+    /// Whether the resource copies a whole directory tree. [`Resource::hints`] gives the
+    /// destination.
     fn copies_directory(&self) -> bool {
         false
     }
@@ -472,8 +485,9 @@ pub trait Resource: Send + Sync + Debug {
     async fn run(&self, cx: &Context) -> Result<Outcome, String>;
 }
 
-/// The outcome of a resource that changes nothing on the host. A refresh counts as a change, so
-/// that the refresh is passed on to dependent resources.
+/// The outcome for a resource that has nothing to do on the host. Normally this is `Unchanged`. If
+/// the run is a refresh, a change is reported anyway, because only a change notifies dependent
+/// resources.
 fn passed_on(cx: &Context) -> Outcome {
     match (cx.refresh, cx.apply) {
         (false, _) => Outcome::Unchanged,

@@ -10,23 +10,24 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The maximum number of announced moves. It is far above the number of concurrent runs. When the
-/// limit is reached, all announcements are dropped. Without a limit, announcements for watches that
-/// no longer exist would pile up.
+/// The maximum number of entries in [`OwnMoves`], far above the number of concurrent runs. When the
+/// limit is reached, all entries are dropped. Without a limit, entries for watches that no longer
+/// exist would pile up.
 const ANNOUNCED_MAX: usize = 1024;
 
-/// The agent's own file renames whose inotify events have not arrived yet. Clones share the list.
+/// The temporary files that the agent has renamed, until the inotify event for each rename arrives.
+/// Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub struct OwnMoves(Arc<Mutex<HashMap<OsString, u64>>>);
 
 impl OwnMoves {
-    /// Removes the announcement for this temporary name. Returns the ID of the watch that must
-    /// ignore the move.
+    /// Removes a temporary file's name from the list. Returns the ID of the watch that must ignore
+    /// the renaming of this file.
     pub fn take(&self, temporary: &OsStr) -> Option<u64> {
         self.lock().remove(temporary)
     }
 
-    /// Drops all announcements. Call this after inotify events were lost.
+    /// Empties the list. Call this after inotify events were lost.
     pub fn clear(&self) {
         self.lock().clear();
     }
@@ -44,12 +45,14 @@ impl OwnMoves {
     }
 }
 
-/// Registers the file renames of a run, so that the resource's own file watch ignores them.
+/// Adds an entry to [`OwnMoves`] whenever a resource renames a file into place. The resource then
+/// does not get an event for its own rename.
 #[derive(Clone, Debug, Default)]
 pub struct MoveAnnouncer(Option<(OwnMoves, u64)>);
 
 impl MoveAnnouncer {
-    /// Creates an announcer whose renames are ignored by the file watch with the ID `watch`.
+    /// Creates a handle that records each rename in `moves`. The parameter `watch` identifies the
+    /// watch that must ignore these renames.
     pub fn new(moves: OwnMoves, watch: u64) -> Self {
         MoveAnnouncer(Some((moves, watch)))
     }

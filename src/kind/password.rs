@@ -1,8 +1,8 @@
 //! The kind `password`: creates a random password once, stores it, and sends it to other resources.
 //!
-//! The resource watches nothing, because its file is in the agent's state directory. No log, error
-//! or debug output shows the password. If a stored password cannot be read, the resource reports an
-//! error and does not replace the password.
+//! The password is stored in the agent's private state directory. Only the agent writes there, so
+//! the resource needs no watch. No log, error or debug output shows the password. If a stored
+//! password cannot be read, the resource reports an error and does not replace the password.
 
 use std::fmt;
 use std::io::Read;
@@ -21,8 +21,9 @@ use crate::spec::{Fields, Value};
 /// every keyboard.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Random bytes at or above this value are discarded. They would make the first characters of the
-/// alphabet more frequent.
+/// Random bytes at or above this value are discarded. A byte selects a character by `byte % 62`,
+/// and 256 is not a multiple of 62. With all 256 values, the first 8 characters of [`ALPHABET`]
+/// would be more likely than the rest.
 const FAIR: usize = 256 - 256 % ALPHABET.len();
 
 /// The default length, as in mgmt.
@@ -288,7 +289,8 @@ mod tests {
 
     #[test]
     fn characters_are_chosen_without_a_bias() {
-        // If all byte values are equally frequent, all characters must be equally frequent.
+        // Supply each byte value equally often. Each character must then appear equally often in
+        // the password.
         let mut left = 0;
         let all = characters(FAIR * 3, |bytes| {
             left += 1;

@@ -1,8 +1,8 @@
 //! The kind `tar`: an archive of files and directories.
 //!
 //! Equal inputs always give equal bytes: entries are sorted, and have a fixed owner and timestamp.
-//! So the kind can compare the new archive with the existing file. It writes the archive only if
-//! the two differ. The kind watches the archive and everything in its inputs. Links are stored as
+//! So a resource can compare the new archive with the existing file, and write only if the two
+//! differ. The resource watches the archive and everything in its inputs. Links are stored as
 //! links.
 
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["inputs"],
-    // Collecting this kind is dangerous, because it can read every file that the agent can read.
+    // A collected `tar` resource is dangerous: it can read every file that the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,
@@ -85,7 +85,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Tar { path, inputs, format }) as Arc<dyn Resource>)
 }
 
-/// Maps each input's name in the archive to its path.
+/// Returns the paths of the inputs. The key of each path is the name that the input gets in the
+/// archive.
 fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<OsString, PathBuf> {
     let mut inputs = BTreeMap::new();
     if paths.is_empty() && !reader.has("inputs") {
@@ -146,8 +147,8 @@ impl Tar {
             let dir = way.dir().try_clone_to_owned();
             let root = dir.and_then(Root::of);
             let mut root = root.map_err(|error| in_words(path, &error))?;
-            // A stack avoids recursion, so that directories can have any depth. The entry on top of
-            // the stack is stored next.
+            // A stack avoids recursion, so that directories can have any depth. Names are pushed in
+            // reverse, so that they reach the archive in sorted order.
             let mut waiting = vec![PathBuf::from(name)];
             while let Some(entry) = waiting.pop() {
                 let below = self.append(&mut builder, &mut root, &entry);
@@ -251,8 +252,8 @@ impl Resource for Tar {
         let (tar, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
         let within = cx.within.clone();
         blocking(move || {
-            // In a dry run, a missing input is not an error: another resource may create it in a
-            // real run.
+            // A dry run accepts a missing input. In a real run, another resource might create that
+            // input first.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
                 let words = format!("written from {}, which does not exist yet", path.display());

@@ -26,7 +26,7 @@ pub(super) fn build(
     build_values(kind, name, &values)
 }
 
-/// Builds a resource from any fields.
+/// Builds a resource from fields of any type.
 pub(super) fn build_values(
     kind: &str,
     name: &str,
@@ -57,7 +57,7 @@ pub(crate) fn context() -> Context {
     context_on(Arc::new(MemoryStore::new()))
 }
 
-/// The context for a run that may make changes, with this store.
+/// Like [`context`], but uses the given store.
 pub(super) fn context_on(store: Arc<dyn Store>) -> Context {
     Context {
         store,

@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use super::{Context, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
-/// Creates the substitute for a resource that waits for a value. The field `field` needs the value
-/// `key` from the resource `from`, but that value has not been sent yet.
+/// Creates the substitute for a resource whose `recv` value has not arrived yet. The parameters
+/// name the receiving field, the sending resource and the awaited value.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
@@ -20,8 +20,8 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why })
 }
 
-/// Like [`unfilled`], for the case that the resource `from` cannot send its value `key`. `why`
-/// gives the reason.
+/// Like [`unfilled`], but for a value that the sender is unable to send. The last parameter gives
+/// the reason.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     Arc::new(Unfilled { why: format!("`{field}` comes from {from}, whose `{key}` {why}") })
 }
@@ -40,7 +40,7 @@ impl Resource for Unfilled {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         match cx.apply {
             true => Err(self.why.clone()),
-            // In a dry run, a missing value is not an error: the sender may produce it only in a
+            // A dry run accepts a missing value, because some senders produce their value only in a
             // real run.
             false => Ok(Outcome::WouldChange(self.why.clone())),
         }

@@ -1,7 +1,8 @@
 //! The kind `value`: sends a value to other resources. The value comes from the graph file or from
 //! another resource.
 //!
-//! The resource watches nothing, and passes each refresh on to the resources that it notifies.
+//! The resource has no watches. When it is refreshed, it reports a change, so its own `notify`
+//! edges fire too.
 
 use std::sync::Arc;
 

@@ -43,7 +43,7 @@ impl ThisHost {
     }
 }
 
-/// One export as conditions and templates see it.
+/// The data of one export that conditions and templates can read.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The name that the export is published under.

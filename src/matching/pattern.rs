@@ -151,7 +151,7 @@ impl Test {
     }
 }
 
-/// Conditions on labels that must all be true.
+/// A set of conditions on labels. All conditions must be true.
 #[derive(Clone, Debug)]
 pub struct Labels(Vec<(String, Test)>);
 

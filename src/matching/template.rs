@@ -1,4 +1,5 @@
-//! Expressions and templates, compiled from this host's own files only.
+//! Compiled expressions and templates. Their source text always comes from this host's own files,
+//! never from an export, so an exporting host cannot inject code.
 
 use thiserror::Error as ThisError;
 
@@ -12,7 +13,7 @@ use crate::spec::Value;
 /// The values that an expression or template may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// One export and this host.
+    /// Data about one export and about this host.
     Export,
     /// This host.
     Host,
@@ -35,7 +36,8 @@ impl Scope {
 /// Why a template has no result.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum TemplateError {
-    /// A value that is inserted into a path is not a single plain segment.
+    /// The template would insert this value into a path, but the value is not a single file or
+    /// directory name.
     #[error("\"{0}\" is not a single file or directory name")]
     Segment(String),
     /// A variable in the template is undefined.

@@ -22,18 +22,19 @@ pub(super) enum Exports<'a> {
 }
 
 impl<'a> Vars<'a> {
-    /// The values of one export and this host.
+    /// Provides the variables that describe one export, such as `name` and `fields`. The variable
+    /// `me` describes this host.
     pub fn of_export(subject: &Subject<'a>, me: &'a ThisHost) -> Self {
         Vars { me, exports: Exports::One(*subject) }
     }
 
-    /// The values of this host alone.
+    /// Provides only the variable `me`, which describes this host.
     pub fn of_host(me: &'a ThisHost) -> Self {
         Vars { me, exports: Exports::None }
     }
 
-    /// The values of this host and of all gathered exports. The exports keep the order of
-    /// `subjects`.
+    /// Provides the variables for a rule that combines many exports into one resource. The variable
+    /// `exports` lists `subjects` in the given order, and `me` describes this host.
     pub fn of_all(subjects: &[Subject<'a>], me: &'a ThisHost) -> Self {
         Vars { me, exports: Exports::All(subjects.to_vec()) }
     }

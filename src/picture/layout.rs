@@ -1,11 +1,11 @@
-//! Computes where a picture shows each resource. The rank of a resource determines its column. Each
-//! column is sorted so that edges are short and rarely cross.
+//! Computes the position of each resource in a picture of the graph. The caller assigns each
+//! resource to a column. Each column is sorted so that edges are short and rarely cross.
 
 use std::ops::Range;
 
 /// The maximum number of bends in all edges together. An edge bends in each column that it crosses,
-/// so that it passes between the boxes. A chain of ten thousand resources could need millions of
-/// bends. A graph that exceeds the limit is drawn with straight edges.
+/// so that it passes between the boxes. Thousands of edges that each cross thousands of columns
+/// would need millions of bends. A graph that exceeds the limit is drawn with straight edges.
 const BENDS_MAX: usize = 20_000;
 
 /// The number of sweeps over all columns, forwards and backwards. Each sweep sorts the boxes of a
@@ -17,13 +17,14 @@ const SWEEPS: usize = 6;
 pub(super) struct Layout {
     /// The distance from the top of the picture to the centre of each resource.
     pub(super) y: Vec<f64>,
-    /// For each edge, in input order, the heights at which it crosses the columns between its ends.
+    /// The y coordinates of each edge's bends. An edge has one bend in each column that it crosses.
+    /// The edges are in input order.
     pub(super) bends: Vec<Vec<f64>>,
     /// The total height.
     pub(super) height: f64,
 }
 
-/// A resource, or the place where an edge passes a column.
+/// One item in a column: the box of a resource, or the gap for an edge that crosses the column.
 struct Spot {
     /// The vertical space that the spot needs.
     height: f64,
@@ -91,7 +92,7 @@ fn connect(spots: &mut [Spot], from: usize, to: usize) {
     spots[to].before.push(from);
 }
 
-/// Stacks the spots of a column from top to bottom, centred on zero.
+/// Stacks the [`Spot`]s of a column from top to bottom, centred on zero.
 fn stack(spots: &mut [Spot], column: &[usize]) {
     let all: f64 = column.iter().map(|at| spots[*at].height).sum();
     let mut top = -all / 2.0;
@@ -101,8 +102,8 @@ fn stack(spots: &mut [Spot], column: &[usize]) {
     }
 }
 
-/// Sorts the spots of each column by the mean position of their neighbours on one side. The sort is
-/// stable.
+/// Sorts the [`Spot`]s of each column by the mean y coordinate of their predecessors. If `forward`
+/// is false, uses the successors instead. The sort is stable.
 fn order(spots: &mut [Spot], columns: &mut [Vec<usize>], forward: bool) {
     for column in in_direction(columns.len(), forward) {
         let mut wanted: Vec<(f64, usize)> =
@@ -113,8 +114,8 @@ fn order(spots: &mut [Spot], columns: &mut [Vec<usize>], forward: bool) {
     }
 }
 
-/// Moves the spots of each column towards their neighbours on one side. The order of the spots
-/// stays the same.
+/// Moves each [`Spot`] up or down towards its predecessors in the graph. If `forward` is false,
+/// uses the successors instead. The order within each column stays the same.
 fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
     for column in in_direction(columns.len(), forward) {
         let wanted: Vec<f64> = columns[column].iter().map(|at| mean(spots, *at, forward)).collect();
@@ -138,8 +139,8 @@ fn in_direction(columns: usize, forward: bool) -> Box<dyn Iterator<Item = usize>
     if forward { Box::new(0..columns) } else { Box::new((0..columns).rev()) }
 }
 
-/// The mean position of a spot's neighbours on the side that is already placed. A spot without such
-/// neighbours keeps its position.
+/// The mean y coordinate of the predecessors of `spots[at]`, or of its successors if `forward` is
+/// false. If there are none, returns the current y coordinate of `spots[at]`.
 fn mean(spots: &[Spot], at: usize, forward: bool) -> f64 {
     let neighbours = if forward { &spots[at].before } else { &spots[at].after };
     if neighbours.is_empty() {

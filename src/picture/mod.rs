@@ -64,7 +64,7 @@ pub enum Standing {
     Collected,
     /// Exported to others and not applied here.
     Hidden,
-    /// An edge refers to the resource, but it has not been collected yet.
+    /// Mentioned in an edge, but not collected yet.
     Awaited,
 }
 

@@ -10,7 +10,8 @@
 //! - `force` replaces a directory by a file, or the reverse.
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
-//! earlier in the path is followed only if no other user can have created it.
+//! earlier in the path is followed only if it is trusted. A trusted link belongs to root or to the
+//! agent's user, or is in a directory that only these two users can write to.
 
 mod content;
 mod effects;

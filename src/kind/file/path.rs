@@ -49,8 +49,8 @@ pub fn clean(path: &str) -> String {
     }
 }
 
-/// Whether an absolute path is already normalized, as most paths are. Returns false for `/`, which
-/// [`clean`] handles without this shortcut.
+/// Whether an absolute path is already normalized, so that [`clean`] can return early. As an
+/// exception, the result is false for `/`.
 fn is_clean(path: &str) -> bool {
     let Some(inside) = path.strip_prefix('/') else { return false };
     inside.split('/').all(|part| !matches!(part, "" | "." | ".."))

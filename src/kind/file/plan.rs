@@ -27,7 +27,8 @@ pub(super) enum State {
     Exists,
     /// The object is removed if it exists.
     Absent,
-    /// The object is created only if its content is declared.
+    /// `state` is not set. A missing file is created only if the resource says what the file must
+    /// contain.
     Undefined,
 }
 
@@ -95,7 +96,7 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Whether a missing object is created.
+    /// Whether the resource creates its file, link or directory if the path does not exist.
     pub(super) fn makes(&self) -> bool {
         let filled = match &self.body {
             Body::Any | Body::Tree { source: None, .. } => false,
@@ -153,15 +154,15 @@ pub(in crate::kind) struct Rights {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Observed {
     Missing,
-    /// The object and its parent directory are both missing. Used only if the resource may create
-    /// parent directories.
+    /// The object and its parent directory are both missing. If the resource may not create parent
+    /// directories, this case counts as `Missing`.
     Orphan,
     /// `same` is true if the content is right, or if no content is declared.
     File {
         attributes: Attributes,
         same: bool,
     },
-    /// `empty` is checked only if the directory must be removed.
+    /// A directory. The field `empty` is always false unless the directory must be removed.
     Directory {
         attributes: Attributes,
         empty: bool,
@@ -185,8 +186,8 @@ pub(super) enum Action {
     MakeDirectory(Rights),
     /// Creates an empty file at a path that does not exist yet.
     MakeFile(Rights),
-    /// Replaces the existing object by a file with the wanted content. The new file keeps the owner
-    /// and mode of the old one, unless the resource declares them.
+    /// Replaces the existing object by a file with the wanted content. If the resource declares no
+    /// owner or mode, the new file gets those of the old file.
     Write {
         rights: Rights,
         new: bool,
@@ -284,9 +285,8 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker's link cannot redirect the write. Replacing a
-        // link or a file needs no `force`, because it destroys no more data than rewriting a file
-        // does.
+        // The link itself is replaced, so an attacker's link cannot redirect the write. `force` is
+        // not needed here: only one link or file is lost, as when a file is rewritten.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -327,17 +327,17 @@ fn make(form: Form, rights: Rights, new: bool) -> Action {
     }
 }
 
-/// The owner and mode of a file that gets new content. The file keeps its owner or mode if the
-/// resource does not declare one.
+/// The owner, group and mode for a file that gets new content. Values that the resource does not
+/// declare are taken from the existing file.
 pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
     let Rights { ids, mode } = rights;
     let ids = Ids { uid: ids.uid.or(Some(there.uid)), gid: ids.gid.or(Some(there.gid)) };
     Rights { ids, mode: mode.or(Some(there.mode)) }
 }
 
-/// Removes read permissions from the mode of an existing file, so that the file is no more readable
-/// than its fragments. `all` holds the permissions that all fragments share. Returns `None` if the
-/// mode stays the same.
+/// The new mode for an existing file that is joined from fragments. If any fragment lacks a read
+/// permission, the file loses that permission too. The parameter `all` holds the permissions that
+/// all fragments share. Returns `None` if the mode stays the same.
 pub(super) fn narrowed(there: Attributes, all: u32) -> Option<u32> {
     let now = there.mode & MODE_MASK;
     let to = now & !(READ_BITS & !all);
@@ -362,9 +362,9 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// The steps that correct the owner and then the mode. A value that is already correct gets no
-/// step. The exception is a mode with set-id bits: it is set again after a change of owner, because
-/// that change clears these bits.
+/// Returns the owner and the mode that must be set, in this order. A value that is already correct
+/// is returned as `None`, with one exception. `chown` clears the set-id bits, so a mode with set-id
+/// bits is set again after `chown`.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {
@@ -377,8 +377,9 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Pairs each step with the removal that precedes it, if any. The caller can then delay the removal
-/// until the replacement is completely written.
+/// Iterates over the steps as pairs `(removal, step)`. For example, replacing a directory by a file
+/// takes two steps: remove the directory, then write the file. They form one pair, so the caller
+/// can delay the removal until the new file is completely written.
 pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Action>, &Action)> {
     let room = |at: usize| at.checked_sub(1).and_then(|before| actions.get(before));
     let last = actions.len().saturating_sub(1);
@@ -392,7 +393,7 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
-        // After other steps, the word `created` alone would not say what was created.
+        // In a message such as `removed, created`, it would be unclear what was created.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }

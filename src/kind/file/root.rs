@@ -31,8 +31,8 @@ pub(in crate::kind) struct Root {
     /// The directory that was used last. Entries are sorted, so the next entry is usually in the
     /// same directory.
     last: Option<(PathBuf, OwnedFd)>,
-    /// Whether mount points below the directory are rejected, including bind mounts from the same
-    /// file system.
+    /// If true, an attempt to enter a mount point fails. A bind mount from the same file system
+    /// also counts as a mount point.
     stay: bool,
 }
 
@@ -49,7 +49,7 @@ impl Root {
         Ok(Root { top, device, last: None, stay: false })
     }
 
-    /// The entry at this path, which must not be empty.
+    /// The entry at `path`. An empty path is an error.
     pub(in crate::kind) fn at<'a>(&'a mut self, path: &'a Path) -> io::Result<DirEntry<'a>> {
         let name = path.file_name().ok_or_else(|| io::Error::from(ErrorKind::InvalidInput))?;
         let parent = path.parent().unwrap_or(Path::new(""));
@@ -164,15 +164,17 @@ impl Root {
     }
 }
 
-/// Opens a directory with `O_PATH`. With `stay`, fails with `EBUSY` at a mount point.
+/// Opens a directory with `O_PATH`. If `stay` is true and the directory is a mount point, the call
+/// fails with `EBUSY`.
 fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> {
     let flags = passage() | OFlag::O_NOFOLLOW;
     if stay {
         let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV);
         match openat2(dir, name, how) {
             Err(Errno::EXDEV) => return Err(Errno::EBUSY),
-            // Fall back to `openat` if `openat2` is not available. The device ID still reveals a
-            // mount of another file system.
+            // `openat2` is not available, so use `openat`, which does not detect mount points.
+            // `sweep` also compares device numbers. That check finds a mount of another file
+            // system, but misses a bind mount from the same file system.
             Err(Errno::ENOSYS | Errno::EPERM) => {}
             entered => return entered,
         }

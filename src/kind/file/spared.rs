@@ -1,5 +1,8 @@
-//! Protects files from `purge` if they were in the directory before its first purge. The files may
-//! belong to exports that this host has not received yet.
+//! Keeps `purge` from removing files that may have been collected from other hosts.
+//!
+//! Suppose a host loses its state directory. Until the exports arrive again, the files that the
+//! host collected earlier look unmanaged. So the first purge lists all unmanaged files instead of
+//! removing them. Later purges skip the listed files until the host collects exports again.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -19,14 +22,15 @@ pub(super) struct Spared {
 }
 
 impl Spared {
-    /// The list for a directory with `purge`.
+    /// Creates a handle for the list of protected files in `directory`. Does not access the disk.
     pub(super) fn of(state_dir: &Path, directory: &Path) -> Self {
         let id = ResourceId::new("purge", directory.display().to_string());
         Spared { note: state_file(state_dir, &id), directory: directory.to_owned() }
     }
 
-    /// Returns the stored list of paths that a purge must not remove. If there is no list yet,
-    /// makes one from the paths that `steps` would remove. The new list is stored if `keep` is set.
+    /// Returns the paths that a purge must not remove. On the first purge, no list is stored yet.
+    /// Then every path that `steps` would remove becomes protected instead. If `keep` is true, this
+    /// new list is stored for later purges.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {
@@ -57,7 +61,8 @@ impl Spared {
         Ok(found)
     }
 
-    /// Deletes the stored list, once the exports of other hosts are known.
+    /// Deletes the stored list of protected files. Call this when the exports of other hosts are
+    /// known, because the graph then shows which files were collected.
     pub(super) fn forget(&self) {
         if let Err(error) = std::fs::remove_file(&self.note)
             && error.kind() != ErrorKind::NotFound

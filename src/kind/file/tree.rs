@@ -1,8 +1,8 @@
 //! Decides which changes are needed below a directory, given its current and its wanted content.
 //!
-//! Paths are relative to that directory. Unwanted entries are removed only with `purge`. Only with
-//! `force` can a file replace a directory, or a directory replace a file. A path stays unchanged if
-//! another resource manages it, or if it is on another file system.
+//! Paths are relative to that directory. Unwanted entries are removed only with `purge`. Replacing
+//! a directory by a file, or the reverse, requires `force`. A path stays unchanged if another
+//! resource manages it, or if it is on another file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -63,9 +63,9 @@ pub(super) struct Found {
 pub(super) struct Terms {
     /// Whether unwanted entries are removed.
     pub(super) purge: bool,
-    /// Whether entries of another type are replaced.
+    /// Whether an entry of the wrong type is replaced, such as a directory where a file is wanted.
     pub(super) force: bool,
-    /// The owner and group of wanted entries.
+    /// The user ID and group ID that each wanted entry gets.
     pub(super) ids: Ids,
     /// The paths that other resources manage.
     pub(super) others: BTreeSet<PathBuf>,
@@ -207,8 +207,7 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // Replacing a link or a file needs no `force`, because it destroys no more data than
-        // rewriting a file does.
+        // `force` is not needed here: only one link or file is lost, as when a file is rewritten.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }
@@ -233,8 +232,8 @@ fn one(
     Ok(())
 }
 
-/// The mode for an existing entry: the permissions of its source. An existing directory also keeps
-/// its special bits, such as set-group-id.
+/// The mode that an existing entry should have. The permissions come from its source. A directory
+/// keeps its own special bits, such as set-group-id.
 fn mode_of(there: Attributes, want: &Want) -> u32 {
     let special = match want.form {
         Form::Directory => there.mode & 0o7000,
@@ -296,7 +295,7 @@ fn holds(paths: &BTreeSet<PathBuf>, path: &Path) -> bool {
     paths.range(path.to_path_buf()..).next().is_some_and(|one| one.starts_with(path))
 }
 
-/// Whether a parent of this path is replaced by something that is not a directory.
+/// Whether the plan will replace a parent directory of `path` by a file or a link.
 fn replaced(
     there: &BTreeMap<PathBuf, Found>,
     wants: &BTreeMap<PathBuf, Want>,

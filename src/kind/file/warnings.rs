@@ -7,8 +7,8 @@ use crate::ident::ResourceId;
 use crate::kind::str_field;
 use crate::spec::Fields;
 
-/// Common modes. The list helps to detect a mode that is written in decimal. A YAML tool may
-/// rewrite `0644` as `420`.
+/// Common modes. A YAML tool may rewrite the octal `0644` as the decimal `420`. This list is used
+/// to recognize such a number and to warn about it.
 const USUAL_MODES: [u32; 24] = [
     0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o666, 0o700,
     0o711, 0o750, 0o755, 0o770, 0o775, 0o777, 0o1777, 0o2755, 0o2770, 0o2775, 0o4755,

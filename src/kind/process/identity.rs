@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, Uid, User};
 
-/// The settings for running a process as a given user and group. `None` means that the process
-/// keeps the agent's setting.
+/// The user and group that a process runs as. If `uid` or `gid` is `None`, the process inherits
+/// that ID from the agent.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) uid: Option<u32>,

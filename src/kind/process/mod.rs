@@ -27,10 +27,10 @@ pub(super) mod identity;
 /// commands report their errors there.
 const OUTPUT_TAIL: usize = 2048;
 
-/// The longest command that messages show in full, in characters.
+/// A command of up to this many characters is shown in full in messages.
 const SHOWN_MAX: usize = 80;
 
-/// A command longer than [`SHOWN_MAX`] is cut to this many characters.
+/// How many characters of a command are shown if the command is longer than [`SHOWN_MAX`].
 const SHOWN_OF_LONG: usize = 60;
 
 /// How many bytes of output are kept for comparing, or for sending to another resource. This number
@@ -69,8 +69,8 @@ pub struct Line {
 }
 
 impl Line {
-    /// Splits a command at white space, without support for quotes. The program is empty if there
-    /// is only white space.
+    /// Splits a command at white space, without support for quotes. For a blank command, the field
+    /// `program` is an empty string.
     pub(super) fn split(cmd: &str) -> Self {
         let mut words = cmd.split_whitespace().map(str::to_owned);
         let program = words.next().unwrap_or_default();
@@ -259,8 +259,8 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// This field must be dropped before `child`. Dropping this field kills the group. Killing the
-    /// group is safe only until the child is reaped. After that, the kernel may reuse the group ID.
+    /// Dropping this field kills the process group. It is declared before `child` so that the kill
+    /// happens before the child is reaped. Afterwards, the kernel may reuse the group ID.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.
@@ -313,8 +313,8 @@ impl Running {
     }
 
     /// Asks the process group to end, and kills the remaining processes after the grace period. The
-    /// grace period applies to all processes of the group, because some may take longer than the
-    /// leader.
+    /// function waits for the whole group, because other processes may take longer to exit than the
+    /// direct child.
     pub(crate) async fn stop(&mut self, signal: Signal) {
         self.group.signal(signal);
         let ended = timeout(TERM_GRACE, async {
@@ -360,8 +360,9 @@ impl Group {
         self.leader.is_some_and(|leader| killpg(leader, None) != Err(Errno::ESRCH))
     }
 
-    /// Stops all further signals to the group. Call this after the leader was reaped, because
-    /// another group may then get the same ID.
+    /// Makes later calls to `signal` do nothing. Call this after reaping the child process. The
+    /// child's PID is also the group ID, and the kernel may now reuse it. A signal could then hit
+    /// an unrelated group.
     fn disarm(&mut self) {
         self.leader = None;
     }

@@ -1,7 +1,8 @@
 //! The filters that expressions can use after `|`.
 //!
-//! Each filter charges the evaluation's budget before it reads or creates data. Filters never add a
-//! level of nesting: each item in a result is a text, a number or an item of the input.
+//! An evaluation may do only a limited amount of work, called its budget. Before a filter reads or
+//! creates data, it subtracts the cost from the budget. A filter never nests lists more deeply than
+//! its input does. Each item in a result is a text, a number or an item of the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -105,8 +106,8 @@ fn slug(text: &str) -> String {
     }
 }
 
-/// Checks a relative path and marks it as safe. A path template may insert a safe path even though
-/// it contains slashes.
+/// Checks a relative path and marks it as safe. Normally, a value with slashes cannot be inserted
+/// into a path template. A value with this mark is the exception.
 fn subpath<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
     let text = written(scalar(of)?);
     run.pay(text.len().saturating_mul(SLOW))?;
@@ -204,8 +205,8 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     if filter.is_none() && name.is_some() {
         return Err(wrong("`map` accepts only the name of a filter without required arguments"));
     }
-    // The default must be a single text or number. With a list as the default, each further `map`
-    // could multiply the size of the result.
+    // The default must be a single text or number. Otherwise `map` could replace each of n items by
+    // a list of n items. Repeating that would make the result grow exponentially.
     given[2].as_ref().map(scalar).transpose()?;
     let mut made = Vec::new();
     for item in run.items(of)?.iter() {
@@ -248,7 +249,8 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
     Ok(Val::List(kept.into()))
 }
 
-/// The items, each with its sort key. Also charges the budget for the comparisons.
+/// Pairs each item with its sort key. Also subtracts the cost of sorting the items from the
+/// evaluation's budget.
 fn keyed<'v>(
     run: &mut Run<'v>,
     of: &Val<'v>,

@@ -1,10 +1,13 @@
-//! Evaluates expressions and templates within a budget.
+//! Evaluates expressions and templates with limited time and memory.
 //!
-//! Each step of an evaluation has a fixed cost, plus a cost for each byte and list item that it
-//! reads or creates. This cost is subtracted from the budget before the step runs. So no evaluation
-//! takes more than 64 MiB or 50 ms, whatever the template and the exports contain. Existing values
-//! are never copied. Expressions cannot compare or concatenate lists and maps, or build them from
-//! variables. So a template cannot nest a value inside itself to make the value grow exponentially.
+//! Each evaluation starts with a budget of work units. Each step has a fixed cost, plus a cost for
+//! each byte and list item that it reads or creates. The cost is subtracted before the step runs,
+//! and the evaluation fails if the budget is used up. The budget is sized to keep any evaluation
+//! within 64 MiB and 50 ms, whatever the input.
+//!
+//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps, or
+//! build them from variables. Otherwise a template could repeat `set x = [x, x]` and double the
+//! value each time.
 
 mod filters;
 pub(crate) mod parse;
@@ -18,11 +21,11 @@ use super::TemplateError;
 use super::vars::{Exports, Map, Scalar, Val, Vars};
 use crate::spec::Value;
 
-/// The budget of one evaluation. A copied or compared byte costs 1.
+/// How much work one evaluation may do. One unit is the work of copying or comparing one byte.
 const BUDGET: usize = 16 << 20;
 /// The cost of a step, and of each list item that is read or created.
 pub(super) const STEP: usize = 32;
-/// The cost of each byte that is searched.
+/// How many units of [`BUDGET`] it costs to scan one byte, for example in a substring search.
 pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.
@@ -285,7 +288,8 @@ impl<'v> Run<'v> {
         Ok(false)
     }
 
-    /// Charges the budget for a text of `bytes` bytes, then creates the text with `make`.
+    /// Creates a text by calling `make`. First subtracts the cost from the budget, using `bytes` as
+    /// the length of the text.
     pub(super) fn made(&mut self, bytes: usize, make: impl FnOnce() -> String) -> Found<'v> {
         self.pay(bytes.saturating_mul(2))?;
         Ok(Val::Made(make().into()))

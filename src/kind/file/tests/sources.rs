@@ -174,7 +174,7 @@ async fn file_and_directory_replace_each_other_only_with_force() {
 async fn directory_stays_until_its_replacement_is_written() {
     let mut scene = Scene::new();
     scene.write("d/in/it", "kept");
-    // The system reports a wrong size for this file.
+    // The size that sysfs reports for this file differs from its real length, so copying fails.
     let source = "/sys/kernel/mm/transparent_hugepage/enabled";
     let forced = [("source", source), ("force", "true"), ("recurse", "true")];
     if Path::new(source).exists() {
@@ -401,8 +401,8 @@ async fn tree_changed_by_others_meanwhile_ends_right() {
     });
     let fields = [TREE, &[("force", "true"), ("purge", "true")]].concat();
     while !vandal.is_finished() {
-        // The run may or may not notice the change in time. In both cases, it must not change other
-        // files.
+        // The run races with the other thread and may fail. It must never follow the link and write
+        // to `out`.
         scene.go("dst/", &fields).await.ok();
         assert_eq!(scene.read("out/script"), "untouched");
         assert_eq!(fs::read_dir(scene.path("out")).unwrap().count(), 1);

@@ -297,9 +297,9 @@ fn trees(special: bool) -> impl Strategy<Value = Model> {
 }
 
 proptest! {
-    /// With `force`, the plan results in the wanted tree, and a second plan is empty. Nothing
-    /// outside the tree is changed, and no link is followed. Unwanted entries are removed with
-    /// `purge`, and stay without it.
+    /// If `force` is set, applying the plan produces the wanted tree, and a second plan is empty.
+    /// Nothing outside the tree is changed, and no link is followed. Unwanted entries are removed
+    /// if and only if `purge` is set.
     #[test]
     fn a_plan_carried_out_gives_the_wanted_tree_and_nothing_to_do(
         before in trees(true), source in trees(false), purge: bool,
@@ -336,7 +336,8 @@ proptest! {
         }
     }
 
-    /// All paths that other resources manage still exist, and so do their parent directories.
+    /// If another resource manages a path, the plan removes neither that path nor its parent
+    /// directories.
     #[test]
     fn managed_paths_survive_every_plan(
         before in trees(true), source in trees(false), pick in any::<prop::sample::Index>(),
