@@ -23,11 +23,12 @@ use zeroize::Zeroizing;
 type Cipher = hpke::aead::ChaCha20Poly1305;
 type Kdf = hpke::kdf::HkdfSha256;
 
-/// The purpose of the encrypted keys (`info` in HPKE).
+/// A fixed label that is passed to HPKE as `info`. Decrypting a content key needs the same label,
+/// so a ciphertext from another protocol or format version is rejected.
 const PURPOSE: &[u8] = b"quorate seal 1";
 /// The length of all keys.
 const KEY_BYTES: usize = 32;
-/// The prefix of a public key as text.
+/// The prefix in the text form of a public key.
 const PUBLIC_PREFIX: &str = "x25519:";
 /// The prefix of a private key as text.
 const PRIVATE_PREFIX: &str = "x25519-seed:";
@@ -47,7 +48,7 @@ pub struct PrivateKey {
 /// Sealed data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedData {
-    /// The encrypted content key for each host.
+    /// The key that decrypts `bytes`, itself encrypted separately for each host.
     pub keys: BTreeMap<String, Vec<u8>>,
     /// The encrypted data.
     pub bytes: Vec<u8>,
@@ -150,7 +151,7 @@ impl PrivateKey {
         cipher.decrypt(&Nonce::default(), payload).ok().map(Zeroizing::new)
     }
 
-    /// Derives a secret from this private key and these parts.
+    /// Derives a secret with HKDF from this private key, `label` and the byte strings in `parts`.
     fn derive(&self, label: &[u8], parts: &[&[u8]]) -> Zeroizing<[u8; KEY_BYTES]> {
         let mut all = Zeroizing::new(Vec::new());
         for part in parts {

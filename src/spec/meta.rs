@@ -21,7 +21,7 @@ pub struct Meta {
     pub delay: Duration,
     /// Runs the resource at this interval instead of watching it.
     pub poll: Option<Duration>,
-    /// How often events may cause a run.
+    /// A rate limit for runs that are triggered by events.
     pub limit: Option<Limit>,
     /// Locks that the resource holds during a run, sorted and without duplicates.
     pub sema: Vec<Semaphore>,
@@ -29,7 +29,7 @@ pub struct Meta {
     pub rewatch: bool,
     /// The time limit for one run.
     pub timeout: Option<Duration>,
-    /// Whether the resource takes part in automatic edges.
+    /// Whether automatic edges may be added to or from this resource.
     pub autoedge: bool,
     /// Whether the resource may be grouped with similar ones. No kind supports this yet.
     pub autogroup: bool,
@@ -105,7 +105,7 @@ pub struct Limit {
     pub burst: u32,
 }
 
-/// The longest time between two events: about 136 years. Multiplying this time by any `burst`
+/// The maximum for [`Limit::every`]: about 136 years. Multiplying this time by any [`Limit::burst`]
 /// cannot overflow.
 const RAREST: Duration = Duration::from_secs(u32::MAX as u64);
 
@@ -171,8 +171,8 @@ impl Semaphore {
         Ok(Semaphore { name: text.into(), count })
     }
 
-    /// Creates the unnamed lock that limits how many resources run at once. Every resource holds
-    /// this lock while it runs.
+    /// Creates the unnamed semaphore for `--sema`. All resources share it, so at most `count`
+    /// resources run at once.
     pub fn anonymous(count: u32) -> Self {
         Semaphore { name: format!(":{count}").into(), count: count.max(1) }
     }

@@ -48,7 +48,7 @@ impl Default for Export {
     }
 }
 
-/// The source of a field value that another resource sends.
+/// Says which resource sends the value for a field, and under which name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receive {
     /// The resource that sends the value. It runs first.
@@ -71,8 +71,8 @@ pub struct ReceiveSpec {
 /// One entry of `collect`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CollectRule {
-    /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind. A
-    /// non-empty pattern replaces the directory of a `file`.
+    /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind.
+    /// Despite its name, `pattern` matches nothing: it sets the target directory of a `file`.
     Legacy {
         /// The resource kind that the rule selects.
         kind: String,

@@ -14,8 +14,8 @@ use crate::ident::ResourceId;
 /// A collect rule that can filter and rewrite exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullRule {
-    /// The rule's name in messages and references. This is the value of `rule`, or the position of
-    /// an unnamed rule, such as `collect[2]`.
+    /// The name by which messages and other rules refer to this rule. It is set with the key
+    /// `rule`. An unnamed rule is called after its position, such as `collect[2]`.
     pub id: Arc<str>,
     /// The hosts that use the rule. `None` means all hosts.
     pub hosts: Option<HostSelector>,
@@ -220,11 +220,11 @@ pub enum Take {
 pub enum Consent {
     /// Kinds that run programs or change the system.
     Power,
-    /// Resources that may remove files of this host.
+    /// Collected resources can remove files on this host.
     Remove,
     /// Files with the setuid or setgid bit, which run with the rights of another user or group.
     Setid,
-    /// Resources that read files of this host.
+    /// Collected resources can read files on this host.
     LocalSource,
     /// Exporting hosts that have not proved their identity.
     Unauthenticated,
@@ -255,12 +255,12 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// No host wins. If the resource is already applied, it stays as long as some host still
-    /// exports the applied values.
+    /// No host wins. If this host already applies one version of the resource, it keeps that
+    /// version while any host still exports it.
     Hold,
-    /// The host that published last.
+    /// The host that published last wins.
     Newest,
-    /// The host that matches the earliest of these patterns.
+    /// The host whose name matches the earliest of these patterns wins.
     Prefer(Vec<String>),
 }
 
@@ -271,7 +271,8 @@ pub enum Gone {
     Forget,
     /// The resource is still managed, with its last values.
     Freeze,
-    /// The agent undoes the resource once, for example by deleting the file.
+    /// The agent reverts the resource's effect, for example by deleting the file. It does so only
+    /// once.
     Remove,
 }
 
@@ -328,7 +329,8 @@ impl fmt::Display for Reference {
 pub struct Gather {
     /// The kind and name of the combined resource.
     pub id: ResourceId,
-    /// The fields of the combined resource. String values are templates that can use `exports`.
+    /// The fields of the resulting resource. Each string is a template that can use the variable
+    /// `exports`.
     pub fields: BTreeMap<String, Value>,
 }
 
@@ -343,7 +345,7 @@ pub struct Terms {
     pub name: Option<String>,
     /// Labels of the export. A collect rule can use them to select exports.
     pub labels: BTreeMap<String, String>,
-    /// Fields that are set in the published copy. Their string values are templates.
+    /// Field values that are added or overridden in the published copy. Each string is a template.
     pub set: BTreeMap<String, Value>,
     /// The fields that are published. `None` means all fields.
     pub only: Option<Vec<String>>,
@@ -361,7 +363,8 @@ static READY: LazyLock<Arc<Terms>> =
     LazyLock::new(|| Arc::new(Terms { when_ready: true, ..Terms::default() }));
 
 impl Terms {
-    /// The export settings for a resource that is marked with `@@`. All callers share one copy.
+    /// The export settings for a resource whose name starts with `@@` (export only). All callers
+    /// share one copy.
     pub fn usual() -> Arc<Terms> {
         Arc::clone(&USUAL)
     }

@@ -15,7 +15,8 @@ use super::{Batch, Change, Snapshot, Store, StoreError};
 /// How many events are queued for a slow reader, in addition to the watch's own queue.
 const QUEUE: usize = 16;
 
-/// The first delay before a retry. It is short, since an election takes about a second.
+/// The first delay before a retry. It is short, because an outage caused by a leader election lasts
+/// only about a second.
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
 /// The longest delay before a retry. When the store recovers, a retry notices the recovery within
@@ -25,9 +26,10 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 /// An event for the reader.
 #[derive(Clone, Debug)]
 pub enum FollowEvent {
-    /// All entries. They replace everything that the reader knows.
+    /// All entries below the prefix. They replace the data from all earlier events.
     Reset(Snapshot),
-    /// All changes since the last event. An empty batch only means that the store answers again.
+    /// All changes since the last event. An empty batch only means that the store is reachable
+    /// again.
     Changes(Batch),
     /// The store does not answer. The reader's data may be outdated until the next event.
     Lost(StoreError),
@@ -48,8 +50,8 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// The keys and the revision that were sent to the reader. After an interruption, only the
-/// differences are sent.
+/// The keys and the revision that the events so far have reported. After an interruption, they are
+/// compared with the store, so that only the missed changes are sent.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
@@ -85,9 +87,9 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The watch fell behind, but the store works, so send no `Lost` event. Still pause
-                // before the retry. Without the pause, a reader that is always too slow would read
-                // all entries again and again.
+                // The watch fell behind, but the store works, so send no `Lost` event. The pause
+                // below applies here too. Otherwise a reader that is always too slow would cause a
+                // tight loop that reads all entries.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };
@@ -99,7 +101,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Reads once and then watches. Returns whether the watch reported anything, and why it ended.
+    /// Reads the entries, and then watches them for changes. Returns whether the watch reported
+    /// anything, and why it ended.
     async fn read_and_watch(&mut self) -> (bool, StopReason) {
         let mut progress = false;
         let Err(end) = self.watch(&mut progress).await;

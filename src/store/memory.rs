@@ -19,8 +19,8 @@ use super::{
 /// reader that falls behind by more than this limit has to read all entries again.
 pub const HISTORY: usize = 8192;
 
-/// The maximum number of changes in a batch, to keep the queues of slow readers small. A batch can
-/// exceed the limit, because a revision is never split.
+/// The number of changes after which a batch ends. The limit keeps the queues of slow readers
+/// small. A batch can be larger, because the changes of one revision always stay together.
 const BATCH_CHANGES: usize = 256;
 
 /// An in-memory store. Clones share the same data.

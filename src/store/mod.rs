@@ -73,8 +73,10 @@ pub struct Batch {
 /// The results of a watch. Nothing follows after an error.
 pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 
-/// A condition of a transaction. There is no variant that compares values. If the key is missing,
-/// etcd treats every comparison of its value as false, even "not equal" (etcd-io/etcd#10566).
+/// A condition of a transaction.
+///
+/// Comparing values is deliberately not offered, because etcd's result is misleading for a missing
+/// key. Every such comparison is false, even "not equal" (etcd-io/etcd#10566).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
     /// The key does not exist.
@@ -116,8 +118,9 @@ pub struct Txn {
 pub struct Committed {
     /// Whether the conditions held and the writes were made.
     pub applied: bool,
-    /// Whether the transaction was sent more than once. If so, `applied` may be `false` although
-    /// the writes were made: an earlier attempt may have succeeded and changed the compared keys.
+    /// Whether the transaction was sent more than once, because an attempt got no usable answer. If
+    /// so, `applied: false` does not prove that nothing was written. The first attempt may have
+    /// succeeded, and its own writes then made the conditions fail for the second.
     pub repeated: bool,
     /// The revision of the store after the transaction.
     pub revision: i64,
@@ -135,7 +138,7 @@ pub enum StoreError {
     /// The lease has ended.
     #[error("the lease has ended")]
     LeaseGone,
-    /// The store rejected the request. Repeating it does not help.
+    /// The store rejected the request. A retry would be rejected too.
     #[error("the store rejected the request: {0}")]
     Refused(String),
 }

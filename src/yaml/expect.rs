@@ -10,7 +10,7 @@ use super::tree::node::{Data, Entry, Node};
 use crate::diag::{Diagnostic, Span, suggest};
 use crate::kind::{FieldDef, Kind};
 
-/// The entries of a map. `shape` describes the expected content in messages.
+/// The entries of a map. If the node is not a map, reports "`subject` must be a map `shape`".
 pub(super) fn map<'a>(
     node: &'a Node,
     subject: &str,
@@ -39,8 +39,8 @@ pub(super) fn owned_map(
     }
 }
 
-/// The items of a list. Null counts as an empty list. `shape` describes the expected content in
-/// messages.
+/// The items of a list. Null counts as an empty list. For any other node, reports an error. The
+/// parameter `shape` follows the words "takes a list" in that error, for example "of edges".
 pub(super) fn list<'a>(
     node: &'a Node,
     subject: &str,

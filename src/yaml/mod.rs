@@ -1,8 +1,9 @@
 //! Reads a graph file. Converts its text to a [`Program`], and finds all mistakes with their
 //! positions.
 //!
-//! Unknown content is always an error. In contrast, mgmt silently ignores a misspelt key, a second
-//! document and every `meta:`.
+//! Unknown content is always an error. The file format comes from the configuration tool mgmt,
+//! which is less strict. It silently ignores misspelt keys, a second YAML document and the key
+//! `meta`.
 
 use crate::diag::{self, Diagnostic};
 use crate::graph::Program;
@@ -51,7 +52,8 @@ pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
     (program, found, seams)
 }
 
-/// Reads a text, and passes the document to `look` before the program is built.
+/// Parses a graph file. Calls `look` with the YAML tree before converting the tree to a
+/// [`Program`].
 fn read_with<T>(
     kinds: &[&Kind],
     text: &str,
@@ -86,8 +88,8 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     (rules.filter(|_| errors == 0), found)
 }
 
-/// All messages about a file, as `quorate check` prints them. A file without errors always compiles
-/// into a graph, no matter which resources the host collects.
+/// Returns all errors and warnings for a file, as `quorate check` prints them. If there is no
+/// error, the file compiles into a graph, no matter which resources the host collects.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

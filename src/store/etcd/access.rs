@@ -39,15 +39,16 @@ pub(crate) struct Exported {
     pub(crate) tls: Option<Credentials>,
     /// The name of a user and its password.
     pub(crate) user: Option<(String, Zeroizing<String>)>,
-    /// The values of the last call to [`Access::set_alias`].
+    /// The arguments of the last call to [`Access::set_alias`].
     pub(crate) alias: Option<(String, String)>,
 }
 
 /// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
 /// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long an endpoint stays cached. A cached endpoint resumes its TLS sessions, and a resumed
-/// session does not check the server's certificate. The limit forces a new check from time to time.
+/// How long the connection settings for a URL (an `Endpoint`) are cached. Connections made from the
+/// same `Endpoint` resume earlier TLS sessions, without checking the server's certificate again.
+/// When the cache entry expires, the next connection checks the certificate.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -87,13 +88,13 @@ impl Access {
     }
 
     /// Sets this host's own certificate and key, for connections to peer ports. On client ports,
-    /// the host may use another certificate, such as that of `root`.
+    /// the host may use another certificate, such as that of the etcd user `root`.
     pub fn set_host_credentials(&self, authority: &str, own: Option<(&str, &str)>) {
         self.guard().host = Some(credentials(authority, own));
     }
 
-    /// The values of the last call to [`Access::set_host_credentials`], or else those of
-    /// [`Access::set_tls`].
+    /// The credentials from [`Access::set_host_credentials`]. If there are none, the credentials
+    /// from [`Access::set_tls`].
     pub fn host_credentials(&self) -> Option<Credentials> {
         let inner = self.guard();
         inner.host.as_ref().or(inner.client.as_ref()).cloned()

@@ -1,8 +1,8 @@
 //! Selects one etcd member to receive the requests. That member stays in use until it fails.
 //! Learners and members of other clusters are not used.
 //!
-//! The `etcd-client` library has no failover of its own. If one of three URLs is unreachable, a
-//! quarter of the library's calls fail.
+//! The `etcd-client` library has no failover of its own. It keeps sending some calls to an
+//! unreachable URL, and those calls fail.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::store::PREFIX;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// The delay between searches is the length of the outage so far, divided by this number. So
-/// searches are frequent in a short outage and rare in a long outage.
+/// Sets the delay between searches for a working member: 1/16 of the time that the outage has
+/// lasted so far. Searches thus become rarer as the outage goes on.
 const DELAY_FRACTION: u32 = 16;
 /// The interval of HTTP/2 pings on channels with open streams. `PING_OTHERS` applies to an external
 /// etcd. `PING_OURS` is shorter, because an etcd that was started by an agent accepts more frequent
@@ -35,14 +35,14 @@ pub struct Bound {
     url: Arc<str>,
     client: Client,
     cluster: u64,
-    /// The id of the member. Unknown if the URL may lead to a proxy with several members behind it.
+    /// The ID of the member. `None` if the URL may lead to a proxy with several members behind it.
     member: Option<u64>,
     /// Distinguishes this channel from later ones to the same URL.
     serial: u64,
 }
 
 impl Bound {
-    /// A client for this member. While the member has no leader, it rejects this client's requests.
+    /// A client for this member. Its requests are rejected while the member has no leader.
     pub fn client(&self) -> Client {
         self.client.clone()
     }
@@ -64,9 +64,11 @@ impl Bound {
             .is_some_and(|header| self.owns(Some(&header)))
     }
 
-    /// Whether an answer comes from the expected cluster and member. The member is checked because
-    /// a different member may have taken over the URL. That member could be a learner or have no
-    /// leader. Answers without a header are accepted.
+    /// Whether an answer comes from the expected cluster and member. An answer without a header is
+    /// accepted.
+    ///
+    /// The member ID matters because a different member may have taken over the URL. Nobody has
+    /// checked that the new member is a voter with a leader, so it must not be used.
     pub fn owns(&self, header: Option<&ResponseHeader>) -> bool {
         let member = |h: &ResponseHeader| self.member.is_none_or(|member| member == h.member_id());
         header.is_none_or(|h| h.cluster_id() == self.cluster && member(h))
@@ -76,8 +78,8 @@ impl Bound {
 #[derive(Default)]
 struct Inner {
     urls: Vec<String>,
-    /// The URLs that the agent was started with. Every search includes them, since all known voters
-    /// may have been replaced while this host was offline.
+    /// The URLs that the agent was started with. Every search for a working member includes them,
+    /// since all known voters may have been replaced while this host was offline.
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
@@ -86,7 +88,8 @@ struct Inner {
     /// The start time of the current search for a working member. `None` if no search is going on.
     searching_since: Option<Instant>,
     serial: u64,
-    /// The URL and cluster ID of the last answer from another cluster, for error messages.
+    /// The last URL at which a different cluster answered, and that cluster's ID. Used in error
+    /// messages.
     foreign: Option<(String, u64)>,
 }
 
@@ -94,7 +97,7 @@ struct Inner {
 pub struct Endpoints {
     inner: Mutex<Inner>,
     changed: Notify,
-    /// Ensures that there is only one search at a time. Other callers wait for its result.
+    /// Held during a search for a working member. Other callers wait for the result of that search.
     choosing: tokio::sync::Mutex<()>,
     /// Whether agents run the etcd processes.
     run_by_agents: bool,
@@ -102,9 +105,9 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// Creates endpoints without credentials. `ours` means that agents run the etcd processes.
-    /// `expected` is the id of the cluster. If it is `None`, the ID is taken from the first member
-    /// that answers.
+    /// Creates endpoints without credentials. The parameter `expected` is the cluster ID; pass
+    /// `None` to accept the cluster of the first member that answers. Set the parameter `ours` if
+    /// agents run the etcd processes.
     pub fn new(urls: Vec<String>, expected: Option<u64>, ours: bool) -> Arc<Self> {
         Endpoints::with_access(urls, expected, ours, Arc::default())
     }
@@ -138,9 +141,9 @@ impl Endpoints {
         urls
     }
 
-    /// Tells the first call to use the first URL directly, without searching for a working member.
-    /// This works only if the cluster ID is known. It saves two round trips, which matters for
-    /// short CLI commands. If the first call fails, the usual search follows.
+    /// Skips the initial search for a working member: the next call goes directly to the first URL.
+    /// This saves two round trips, which matters for short CLI commands. If that call fails, the
+    /// usual search follows. Has no effect unless the cluster ID is known.
     pub(crate) fn prefer_first(&self) {
         let mut inner = self.guard();
         inner.preferred = inner.urls.first().cloned();
@@ -164,8 +167,8 @@ impl Endpoints {
         self.guard().expected
     }
 
-    /// Returns the URL and the cluster ID of the last answer that came from another cluster.
-    /// Returns `None` if the URL is no longer in the list.
+    /// Returns the last URL at which a different cluster answered, and that cluster's ID. Returns
+    /// `None` if that URL is no longer among [`Endpoints::urls`].
     pub fn foreign(&self) -> Option<(String, u64)> {
         let inner = self.guard();
         inner.foreign.clone().filter(|(url, _)| inner.urls.contains(url))
@@ -243,7 +246,7 @@ impl Endpoints {
         }
     }
 
-    /// Asks all members at the same time and selects the first that works.
+    /// Asks all members for their status at the same time, and selects the first usable member.
     async fn choose(&self) -> Option<Bound> {
         let (urls, expected) = {
             let inner = self.guard();
@@ -288,7 +291,7 @@ impl Endpoints {
         }
     }
 
-    /// Replaces the URLs with those of the voters. Known URLs come first.
+    /// Replaces the URLs with those of the voters. URLs that were already in the list come first.
     pub fn set_voters(&self, voters: Vec<String>) {
         self.set(in_stable_order(&self.urls(), voters));
     }
@@ -341,8 +344,10 @@ enum ProbeResult {
     Unfit,
 }
 
-/// Whether this error means that only `root` may make the request. Some versions of etcd (3.4.42 to
-/// 45, 3.5.28 to 31, 3.6.0 to 11) require `root` for the status of a member.
+/// Whether this error means that only `root` may make the request.
+///
+/// Some versions of etcd require `root` for the status of a member. The affected versions are
+/// 3.4.42 to 3.4.45, 3.5.28 to 3.5.31, and 3.6.0 to 3.6.11.
 pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
     const REFUSED: [i32; 2] = [3, 7];
     match error {
@@ -380,7 +385,7 @@ fn search_delay(waited: Duration) -> Duration {
     (waited / DELAY_FRACTION).clamp(SEARCH_DELAY.0, SEARCH_DELAY.1)
 }
 
-/// Sorts the new URLs: known ones first, in their old order.
+/// Sorts `new`. URLs that are also in `known` come first, in the order of `known`.
 fn in_stable_order(known: &[String], mut new: Vec<String>) -> Vec<String> {
     new.sort();
     new.dedup();

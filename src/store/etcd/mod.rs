@@ -34,8 +34,8 @@ const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
 /// The maximum number of entries per prefix when several prefixes are read in one request. This is
-/// enough for one record per host in most clusters. With records of maximum size, a prefix then
-/// takes 16 MiB.
+/// enough for one record per host in most clusters. Even if all records have the maximum size, the
+/// answer holds only 16 MiB per prefix.
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
@@ -49,9 +49,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many attempts use [`ATTEMPT_TIMEOUT`]. Together they last as long as an election, so a call
-/// succeeds soon after a new leader is elected. The time limit doubles for each further attempt,
-/// because the store may just be slow.
+/// How many attempts use [`ATTEMPT_TIMEOUT`]. Together they last about as long as an election.
+/// During an election, a call is thus retried often and reaches the new leader quickly. For each
+/// further attempt, the time limit doubles, because the store may just be slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
 /// some pages of a range.
@@ -63,13 +63,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct EtcdStore {
     endpoints: Arc<Endpoints>,
-    /// If set, calls wait until its value is `true`.
+    /// If set, every request is delayed until this channel holds `true`.
     ready: Option<watch::Receiver<bool>>,
 }
 
 /// The failure of one attempt, classified by whether another endpoint could succeed.
 pub(crate) enum Failure {
-    /// This endpoint does not work now. Another one may.
+    /// This endpoint does not work now, but another endpoint might work.
     Switch(String),
     /// etcd answered with an error. Other endpoints would do the same.
     Final(StoreError),
@@ -81,7 +81,7 @@ impl EtcdStore {
         EtcdStore { endpoints, ready: None }
     }
 
-    /// Creates a store whose calls wait until `turn` is `true`.
+    /// Creates a store that delays every request until `turn` holds `true`.
     pub fn new_when_ready(endpoints: Arc<Endpoints>, turn: watch::Receiver<bool>) -> Self {
         EtcdStore { endpoints, ready: Some(turn) }
     }
@@ -224,10 +224,12 @@ impl EtcdStore {
         }
     }
 
-    /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed. A write
-    /// whose answer was lost is sent again. This is safe, because every write either has conditions
-    /// or sets the same value again. At worst, the caller gets `applied: false` and has to read the
-    /// keys to learn the outcome.
+    /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed.
+    ///
+    /// If the answer to a write is lost, the write is sent again. This is safe: a write is either
+    /// idempotent or guarded by the comparisons of a transaction. However, the first request may
+    /// have succeeded and made those comparisons fail for the second. The caller then gets
+    /// `applied: false`, and must read the keys to learn the outcome.
     async fn call<T, F, R>(&self, request: F) -> Result<T, StoreError>
     where
         F: Fn(Client) -> R,
@@ -253,8 +255,9 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit, but cap it. The cap is needed because one call
-                        // doubles the limit many times if its attempts fail immediately.
+                        // Double the time limit for the next attempt. If attempts fail immediately,
+                        // this line can run about 200 times. Without `min`, the duration would
+                        // overflow.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // Without this delay, the loop would spin if the only remaining endpoint
@@ -342,7 +345,7 @@ impl Store for EtcdStore {
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.call(|mut client: Client| async move {
             // Opening the keep-alive stream renews the lease once and waits for the answer. The
-            // client library does not expose the response header.
+            // library hides that answer's header, so return `None` as the header.
             client.lease_keep_alive(lease.0).await?;
             Ok((None, ()))
         })
@@ -440,7 +443,8 @@ fn classify_status(code: i32, message: &str) -> Failure {
     const OUT_OF_RANGE: i32 = 11;
     const UNAUTHENTICATED: i32 = 16;
     match code {
-        // The login token has expired. The client logs in again when it opens a new gRPC channel.
+        // The login token has expired. Switching opens a new gRPC channel, which includes a new
+        // login.
         UNAUTHENTICATED if message.contains("invalid auth token") => {
             Failure::Switch(message.to_owned())
         }

@@ -1,10 +1,12 @@
 //! Reads only the resources that an edit has changed.
 //!
-//! The lines from the first to the last changed resource are read as a separate list. The two
-//! parent keys (`resources:` and the kind) are put in front of these lines, with their original
-//! indentation. The parser then reads the lines exactly as it would in the whole text. If the lines
-//! are not a list of resources, or cause any error or warning, the caller must read the whole text.
-//! Mistakes are reported only when the whole text is read.
+//! The smallest range of resources that covers all changes is parsed as a separate list. Two lines
+//! are put in front of the range. They stand for the parent keys (`resources:` and the kind) and
+//! have the same indentation. The parser then reads the range exactly as it would in the whole
+//! text.
+//!
+//! If the range is not a list of resources, or causes any error or warning, the caller must parse
+//! the whole text instead. Only that full parse reports mistakes.
 
 use std::ops::Range;
 
@@ -25,9 +27,9 @@ use crate::yaml::tree::parser;
 pub struct Edit {
     /// The new versions of the changed resources.
     pub resources: Vec<ResourceSpec>,
-    /// Whether the edit leaves the relations between resources unchanged. This requires the same
-    /// resources in the same order, with the same `export` and `recv`. In addition, the changed
-    /// resources must not have `hosts`.
+    /// Whether the edit leaves the relations between resources unchanged. True if no resource was
+    /// added, removed, renamed or moved, and no `export` or `recv` was changed. Always false if an
+    /// edited resource has the key `hosts`.
     pub in_place: bool,
     replaced: Range<usize>,
     starts: Vec<usize>,
@@ -66,8 +68,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // Build only the changed resources. The others need no check, because partial reading is used
-    // only if the previous text had no errors or warnings.
+    // Check the fields of the changed resources by building them. The other resources passed this
+    // check earlier: this function gets here only if the old text had no errors or warnings.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {
@@ -79,7 +81,8 @@ pub(crate) fn edit_with(
 }
 
 impl Edit {
-    /// Applies the edit to the program, and updates the positions where the text can be cut.
+    /// Applies the edit to the program. Also updates `seams`, which records where each resource
+    /// starts in the text.
     pub fn apply(self, program: &mut Program, seams: &mut Seams) {
         let Edit { resources, replaced, starts, values, shift, .. } = self;
         let (first, count) = (replaced.start, resources.len());
@@ -115,8 +118,9 @@ fn alike(old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     old.len() == new.len() && old.iter().zip(new).all(pair)
 }
 
-/// Whether each edited resource still manages the same object, such as a file, with the same
-/// settings. If not, the resource may now conflict with another resource.
+/// Whether the edit leaves everything unchanged that the conflict check compares. That is the
+/// managed object of each resource, such as a file, and the settings for that object. If the result
+/// is false, the edit may have introduced a conflict.
 fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     let kept = |spec: &ResourceSpec| {
         let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind());
@@ -136,16 +140,18 @@ struct Cut<'a> {
     old: Range<usize>,
     /// The content of the range in the new text.
     text: &'a str,
-    /// The two lines with parent keys that are prepended to `text` before parsing.
+    /// Two lines that stand for `resources:` and for the key of the kind, such as `file:`. They are
+    /// put in front of `text` before parsing.
     context: String,
-    /// The empty list entry that is appended to `text` before parsing. Nothing is appended if the
-    /// range reaches the end of the file.
+    /// A dummy entry (`- ~`) that is appended to `text` before parsing. Empty if `text` reaches the
+    /// end of the file.
     end: String,
 }
 
 impl<'a> Cut<'a> {
-    /// The shift from positions in the parsed part to positions in the whole text. `before` is the
-    /// previous version of the first resource.
+    /// Converts positions that the parser reports for `context` plus `text` to positions in the
+    /// whole file. The parameter `before` is the old version of the first resource in `text`. Its
+    /// known line number is used to compute the line at which `text` starts.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);
@@ -160,8 +166,8 @@ impl<'a> Cut<'a> {
         let same = common_start(old.as_bytes(), new.as_bytes());
         let room = old.len().min(new.len()) - same;
         let same_end = common_end(old.as_bytes(), new.as_bytes()).min(room);
-        // A change at the very start of a resource may extend the previous resource, so include
-        // that resource too.
+        // Suppose a line is inserted exactly where resource B starts. The line may be a new field
+        // of the preceding resource A. So in this case, start the range at A.
         let first = seams.starts.partition_point(|start| *start < same).checked_sub(1)?;
         let list = seams.list_of(first)?;
         let behind = seams.starts.partition_point(|start| *start < old.len() - same_end);
@@ -186,8 +192,8 @@ impl<'a> Cut<'a> {
         })
     }
 
-    /// Parses the changed range. Returns the start of each resource, the resources, and the number
-    /// of YAML values in them. All positions are relative to the parsed part.
+    /// Parses the changed range. Returns three things: the byte offset of each resource, the parsed
+    /// resources, and the number of YAML values. All positions count from the start of `context`.
     fn read(
         &self,
         kinds: &[&Kind],

@@ -1,11 +1,16 @@
 //! Cuts a large text into pieces, reads them independently, and joins the results.
 //!
-//! The places to cut are guessed from the indentation, and the parser confirms each cut. Before a
-//! piece is parsed, the parent keys of its first entry are prepended, and an empty entry is
-//! appended. A cut is valid if the empty entry ends up last in the expected list, with that list's
-//! indentation. After a valid cut, the parser starts the next piece in the same state as if it had
-//! read all the preceding text. After an invalid cut, an error or a warning, the caller must read
-//! the whole text. Mistakes are reported only when the whole text is read.
+//! Each cut should lie between two entries of a list. The places are guessed from the indentation,
+//! and the parser then confirms each guess. Suppose a cut seems to lie in the list under
+//! `resources:` and `file:`. The piece after the cut gets these two keys as its first lines. The
+//! piece before the cut gets a dummy entry (`- ~`) as its last line.
+//!
+//! The guess was right if the parser finds the dummy at the end of the `file:` list, with that
+//! list's indentation. The parser then starts the next piece in the same state as if it had read
+//! all the preceding text.
+//!
+//! If a guess was wrong, or there is any error or warning, the caller must parse the text in one go
+//! instead. Only that full parse reports mistakes.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -41,7 +46,8 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level keys and the kinds that start in this piece.
+    /// The top-level keys in the piece's own text. The field `kinds` holds the keys below
+    /// `resources`, such as `file`. Keys that were only prepended for parsing are in neither list.
     keys: Vec<String>,
     kinds: Vec<String>,
     /// Whether the piece starts inside a list of resources.
@@ -72,7 +78,8 @@ pub fn cut(text: &str, size: usize) -> Option<Vec<Piece<'_>>> {
     (pieces.len() > 1).then_some(pieces)
 }
 
-/// The keys that lead to a list, and the indentation of the list's dashes.
+/// Identifies a YAML list by its parent keys, such as `resources` and `file`. Also holds the
+/// indentation of the `-` before each entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KeyPath<'a> {
     /// The resource kind and the indentation of its key. `None` for the list of edges.
@@ -86,18 +93,19 @@ impl<'a> KeyPath<'a> {
         std::iter::once((first, 0)).chain(self.kind)
     }
 
-    /// The lines to prepend to a piece: the parent keys of the list.
+    /// The parent keys of the list, one per line. They are prepended to a [`Piece`] that starts
+    /// inside the list.
     fn heading(self) -> String {
         self.keys().map(|(key, indent)| format!("{:indent$}{key}:\n", "")).collect()
     }
 
-    /// The line to append to a piece: an empty list entry.
+    /// A line with a dummy entry. It is appended to a [`Piece`] that ends inside the list.
     fn ending(self) -> String {
         format!("{:1$}- ~\n", "", self.dash)
     }
 
-    /// Checks that the first entry of the document is in this list, and begins at the byte offset
-    /// `at`.
+    /// Checks that the document starts with the list that `self` describes. The first entry of that
+    /// list must be on the line that starts at the byte offset `at`.
     fn begins(self, text: &str, root: &Node, at: usize) -> Option<()> {
         let mut node = root;
         for (name, _) in self.keys() {
@@ -108,8 +116,8 @@ impl<'a> KeyPath<'a> {
         self.is_line(text, items.first()?, at)
     }
 
-    /// Removes the last entry of the document. That entry must be empty, belong to this list, and
-    /// start at the byte offset `at`.
+    /// Removes the dummy entry from the end of the document. The dummy must be in the list that
+    /// `self` describes, on the line that starts at the byte offset `at`.
     fn take_ending(self, text: &str, root: &mut Rc<Node>, at: usize) -> Option<()> {
         let mut node = root;
         for (name, indent) in self.keys() {
@@ -130,8 +138,8 @@ impl<'a> KeyPath<'a> {
         (starts == [at] && dash == self.dash).then_some(())
     }
 
-    /// The number of YAML values that the prepended lines add. The top-level map counts as one, and
-    /// each key-value pair counts as two.
+    /// The number of YAML values in the lines from [`KeyPath::heading`]. The top-level map counts
+    /// as one, and each key-value pair counts as two.
     fn values(self) -> usize {
         1 + 2 * self.keys().count()
     }
@@ -178,7 +186,8 @@ impl Piece<'_> {
         Some(Part { program, seams, keys, kinds: kinds_here, goes_on })
     }
 
-    /// The top-level keys and the kinds of resources that start in this piece.
+    /// Returns the top-level keys, and the keys below `resources`. Omits the keys that were only
+    /// prepended for parsing.
     fn keys(&self, document: &Document) -> Option<(Vec<String>, Vec<String>)> {
         let all = seams::entries(&document.root)?;
         let resources = all.iter().filter(|entry| &*entry.key.text == "resources");
@@ -197,7 +206,7 @@ impl Part {
         &mut self.program.resources
     }
 
-    /// Appends the part that follows.
+    /// Appends the result of parsing the next piece.
     fn add(&mut self, next: Part) {
         let Part { program, mut seams, keys, kinds, goes_on } = next;
         let before = self.program.resources.len();
@@ -223,8 +232,9 @@ impl Part {
     }
 }
 
-/// Joins all parts of a text, in order, into one program. Also returns the positions where the text
-/// can be cut. Returns `None` if the whole text must be read.
+/// Joins the parsed pieces of a text, in order, into one program. Also returns where each resource
+/// starts in the text. Returns `None` if the joined program has a mistake, such as a duplicate key.
+/// The caller must then parse the text in one go to get the messages.
 pub fn join(parts: Vec<Part>) -> Option<(Program, Seams)> {
     let more = parts.iter().skip(1).map(|part| part.program.resources.len()).sum();
     let mut parts = parts.into_iter();
@@ -254,8 +264,8 @@ struct LineShape<'a> {
 }
 
 impl<'a> LineShape<'a> {
-    /// Processes the next line. Returns whether the line starts a list entry. The first entry of
-    /// each list does not count.
+    /// Processes the next line. Returns whether the text may be cut before this line. A cut is
+    /// allowed only between two entries of the same list.
     fn at(&mut self, line: &'a str) -> bool {
         let rest = line.trim_start_matches(' ');
         let indent = line.len() - rest.len();

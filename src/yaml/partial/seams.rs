@@ -1,5 +1,6 @@
-//! The positions where a text can be cut for partial reading: the first line of each resource in a
-//! block-style list.
+//! Records where each resource starts in a graph file. After an edit, the text can be cut at these
+//! positions, so that only the changed resources are parsed again. This works only for block-style
+//! lists.
 //!
 //! The positions come from the parsed tree of the whole text. A text with anchors, aliases or tags
 //! cannot be cut, because its parts may refer to each other.
@@ -14,7 +15,8 @@ use crate::yaml::tree::parser::Document;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seams {
     pub(crate) lists: Vec<List>,
-    /// The first byte of the first line of each resource, in the order of the program.
+    /// For each resource, the byte offset at which its first line starts. The order is the same as
+    /// in `Program::resources`.
     pub(crate) starts: Vec<usize>,
     /// An upper bound for the number of YAML values in the whole text.
     pub(crate) values: usize,
@@ -35,8 +37,9 @@ pub(crate) struct List {
 }
 
 impl Seams {
-    /// Finds the positions where the text can be cut. The result is valid only for a text without
-    /// errors and warnings. In any other text, a list entry might not correspond to one resource.
+    /// Finds the positions where the text can be cut. Use the result only if the text has no errors
+    /// or warnings. The nth list entry is assumed to be the nth resource of the program, but a
+    /// faulty entry may produce no resource.
     pub(crate) fn of(text: &str, document: &Document) -> Seams {
         Seams::found(text, document).unwrap_or_default()
     }
@@ -45,8 +48,8 @@ impl Seams {
     pub(crate) fn found(text: &str, document: &Document) -> Option<Seams> {
         let mut seams = Seams { values: document.root.weight.values, ..Seams::default() };
         document.is_plain.then(|| seams.add_all(text, &document.root)).flatten()?;
-        // Do not cut a text whose resources are out of order. Entries merged with `<<` come last in
-        // a map, regardless of their position in the text.
+        // The positions must be in ascending order. A merge key (`<<`) can break that order,
+        // because the parser moves merged entries to the end of their map.
         seams.starts.is_sorted().then_some(seams)
     }
 
@@ -91,9 +94,9 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
     }
 }
 
-/// The first byte of each entry's line, and the common indentation of the dashes. `None` if the
-/// dashes are not aligned. Also `None` if the text before an entry on its line is anything other
-/// than indentation and `- `.
+/// Returns the byte offset of each entry's line, and the indentation of the dashes. Each entry must
+/// directly follow its `- ` on the same line, with only spaces before the dash. All dashes must be
+/// in the same column. Otherwise returns `None`.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {
@@ -118,8 +121,8 @@ pub(crate) fn indent(text: &str, place: Span) -> Option<usize> {
     before.bytes().all(|byte| byte == b' ').then_some(before.len())
 }
 
-/// Finds the line that contains this position. Returns the line's first byte, and its text up to
-/// the position.
+/// Finds the line that contains this position. Returns the byte offset of the line, and the text
+/// between that offset and the position.
 fn line_before(text: &str, place: Span) -> Option<(usize, &str)> {
     let before = text.get(..place.start)?;
     let start = before.rfind('\n').map_or(0, |at| at + 1);

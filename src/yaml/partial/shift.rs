@@ -7,11 +7,11 @@ use crate::diag::Span;
 use crate::graph::{EdgeSpec, ResourceSpec};
 use crate::spec::CollectRule;
 
-/// An offset in bytes and lines for all positions at or after `from`. Columns stay the same,
-/// because a text is never cut within a line.
+/// Moves source positions by a number of bytes and lines. Columns stay the same, because only whole
+/// lines are inserted or removed before a moved position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shift {
-    /// The first byte that moves, in the old text.
+    /// A byte offset in the old text. Only positions at or after this offset are adjusted.
     pub(crate) from: usize,
     pub(crate) bytes: isize,
     pub(crate) lines: isize,

@@ -137,8 +137,8 @@ struct Names<'a> {
 }
 
 impl Names<'_> {
-    /// Checks a resource that an edge names. Reports an error unless this host applies the resource
-    /// or could collect it.
+    /// Checks one end of an edge. The resource at that end must be applied on this host, or be of a
+    /// kind that a rule can collect. Otherwise reports an error.
     fn check_end(&self, id: &ResourceId, span: Span, sink: &mut Findings) {
         if self.here.contains_key(id) || self.may_be_collected(id.kind()) {
             return;
@@ -157,8 +157,8 @@ impl Names<'_> {
         sink.add_with_hint(found, || self.meant(id));
     }
 
-    /// Checks the entries in a rule's `after`, `before` and `notify`. Reports an entry if the named
-    /// resource or rule can never exist.
+    /// Checks the entries in a rule's `after`, `before` and `notify`. Each entry must refer to a
+    /// declared rule, or to a resource that is declared or could be collected.
     fn check_references(&self, rule: &FullRule, sink: &mut Findings) {
         for reference in rule.after.iter().chain(&rule.before).chain(&rule.notify) {
             let known = match reference {

@@ -12,7 +12,8 @@ use crate::yaml::{expect, scalar};
 pub(crate) const KEYS: [&str; 4] = ["name", "from", "to", "notify"];
 pub(crate) const END_KEYS: [&str; 2] = ["kind", "name"];
 
-/// Reads the list and adds the edges that have both ends.
+/// Reads the value of the key `edges`, and appends each edge to the parameter `edges`. An edge with
+/// a missing or invalid `from` or `to` is reported and skipped.
 pub(crate) fn read(
     kinds: &[&Kind],
     shelf: &ReadSoFar,

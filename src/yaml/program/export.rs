@@ -85,7 +85,8 @@ pub(crate) fn says_ready(entries: &[Entry]) -> Option<Span> {
     found.map(|one| one.value.span)
 }
 
-/// Reads `lifetime` (when the export expires) or `when` (when it is published).
+/// Reads one of two keys: `lifetime` says how long the export lasts, and `when` selects the time of
+/// publishing.
 fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let Some(text) = scalar::text(name, value, sink) else { return };
     let (words, help) = match (name, Lifetime::parse(&text), text.as_str()) {
@@ -167,9 +168,12 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
     names.into_iter().collect()
 }
 
-/// Checks that all sealed fields are published, and that `to` lists exact host names. Patterns and
-/// labels are not allowed in `to`, because a field is encrypted with each recipient's key. If a
-/// host began to match a pattern or label later, it could not read the field.
+/// Checks the key `seal`, which lists the fields to encrypt. If the key `only` is set, it must
+/// include these fields.
+///
+/// The key `to` must list exact host names, because the fields are encrypted for each recipient at
+/// the time of publishing. A pattern or label could match another host later, and that host could
+/// not decrypt the fields.
 fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
     let entry = |name: &str| entries.iter().find(|one| &*one.key.text == name);
     let Some(seal) = entry("seal").map(|one| one.key.span) else { return };

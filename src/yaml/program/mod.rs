@@ -22,7 +22,7 @@ use crate::yaml::{expect, scalar};
 
 pub(super) const KEYS: [&str; 5] = ["graph", "comment", "resources", "edges", "collect"];
 
-/// Reads a document, and reports unknown content.
+/// Converts a YAML document to a [`Program`], and reports all mistakes to `sink`.
 pub(super) fn read(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Program {
     let span = root.span;
     let Parts { mut program, shelf, named } = parts(kinds, root, sink);
@@ -45,8 +45,9 @@ pub(super) struct Parts {
     pub(super) named: Option<bool>,
 }
 
-/// Reads the top-level sections without checking them against each other. Each YAML node is dropped
-/// once it is read. For a large file, the YAML tree needs more memory than the resulting `Program`.
+/// Reads the top-level sections without checking them against each other. To save memory, each YAML
+/// node is dropped once it is read: the YAML tree of a large file is bigger than the resulting
+/// `Program`.
 pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Parts {
     let (mut program, mut shelf) = (Program::default(), ReadSoFar::default());
     let shape = "with `graph: NAME` and `resources:`";

@@ -19,12 +19,12 @@ struct Owner<'a> {
 struct Owners<'a> {
     /// Resources that manage the object as a whole.
     whole: Vec<Owner<'a>>,
-    /// Resources that each manage one line of a file, keyed by that line.
+    /// Resources that each manage one line of the file. The map key is the text of the line.
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// A resource is compared with at most this many entries of `Owners::whole`. Usually there is only
-/// one entry.
+/// Limits the time for the conflict check if very many resources manage the same whole object. Each
+/// new resource is compared with at most this many of them. Usually there is only one.
 const COMPARED_MAX: usize = 20;
 
 /// Reports conflicts and duplicates.
@@ -71,7 +71,7 @@ impl<'a> Owners<'a> {
     }
 }
 
-/// The line that this resource manages, if it manages nothing else.
+/// If the resource manages just one line of a file, returns the text of that line.
 fn part<'a>(owner: &'a Owner<'_>) -> Option<&'a str> {
     match owner.aspects.as_slice() {
         [Aspect::Part(part, _)] => Some(part),

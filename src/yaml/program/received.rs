@@ -1,5 +1,5 @@
-//! Reads the fields that a resource receives from others: `recv: {FIELD: {kind, name, key}}`. The
-//! field and the sent value must have the same type.
+//! Reads `recv: {FIELD: {kind, name, key}}`, which fills a field with a value from another
+//! resource. The value must have the same type as the field.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ pub(crate) fn read(
     found
 }
 
-/// The sending resource and the key of the sent value, with their positions in the file.
+/// The sending resource and the name of its value, such as `stdout`, with their positions in the
+/// file.
 struct Sender<'a> {
     kind: &'a Kind,
     name: (String, Span),
@@ -104,7 +105,8 @@ fn unknown_key(kind: &Kind, key: &str, span: Span, sink: &mut Findings) {
     sink.add_with_hint(found, || suggest(key, names, "known keys"));
 }
 
-/// Whether `recv` may set the field. Reports an error if the field sets the path of the resource.
+/// Whether `recv` is allowed for this field. If the field determines the resource's path, reports
+/// an error and returns false.
 fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool {
     if !kind.places().contains(&field.name) {
         return true;

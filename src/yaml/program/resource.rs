@@ -1,5 +1,5 @@
 //! Reads one resource: its name with an optional `@@` prefix, its meta parameters, and the fields
-//! in the kind's table.
+//! of its kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(crate) struct ReadSoFar {
     /// Unknown kinds that were already reported. Edges that name these kinds need no second
     /// message.
     pub(crate) unknown_kinds: BTreeSet<String>,
-    /// The indices of resources with mistakes in their fields. Such a resource gets no further
-    /// error about a missing field, because the earlier mistake may be the cause.
+    /// The indices of resources with mistakes in their fields. Missing fields are not reported for
+    /// such a resource, because a field may be missing only due to the reported mistake.
     pub(crate) damaged: BTreeSet<usize>,
     /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,
@@ -129,7 +129,7 @@ fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {
 #[derive(Default)]
 struct Draft {
     name: Option<(String, Span)>,
-    /// Whether the resource has an invalid name, which was already reported.
+    /// True if the name is invalid. The error has then already been reported.
     name_refused: bool,
     meta: Option<Meta>,
     receives: BTreeMap<String, ReceiveSpec>,
@@ -225,8 +225,9 @@ impl Draft {
         exported.then(|| Export { hidden, terms: self.terms_of(hidden) })
     }
 
-    /// The settings for publishing the export. A hidden resource does not run on this host, so it
-    /// is published without waiting for other resources.
+    /// The settings for publishing the export. The parameter `hidden` is true if the resource is
+    /// only exported and does not run on this host. Such a resource is published immediately. Other
+    /// exports wait by default until the resource's predecessors have succeeded.
     fn terms_of(&self, hidden: bool) -> Arc<Terms> {
         match (&self.terms, hidden) {
             (None, true) => Terms::usual(),
@@ -239,7 +240,7 @@ impl Draft {
     }
 }
 
-/// Reports an unknown key. Returns whether the key is probably a misspelling of the key `name`.
+/// Reports an unknown key. Returns true if the user probably meant to write `name:`.
 fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     let (name, kind_name) = (&*key.text, kind.name());
     if name == "pollint" || (name == "state" && kind_name == "exec") {

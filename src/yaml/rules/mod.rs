@@ -65,8 +65,8 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
     rules
 }
 
-/// Reports each full rule that can never get an export, because an earlier rule already collects
-/// all matching exports.
+/// Warns about each [`CollectRule::Full`] that can never get an export, because earlier rules
+/// already collect all matching exports. Also reports duplicate rule names.
 fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };
@@ -109,8 +109,8 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     }
 }
 
-/// Warns about a `pattern` that a later rule overrides. All mgmt-style rules for one kind act as a
-/// single rule that uses the last `pattern`.
+/// Warns about a `pattern` that a later rule overrides. All short-form rules (`{kind, pattern}`)
+/// for one kind act as a single rule that uses the last `pattern`.
 fn superseded(rules: &[CollectRule], sink: &mut Findings) {
     let mut last: BTreeMap<&str, (&str, Span)> = BTreeMap::new();
     for rule in rules.iter().rev() {
@@ -143,8 +143,8 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
         }
     }
     let Some((kind, kind_span)) = kind else {
-        // Report the missing `kind` key only if there is no other error. Another error may already
-        // report a misspelling of this key.
+        // If this rule already has an error, do not also report `kind` as missing. That error may
+        // be about a misspelling of `kind`.
         if sink.mark() == before {
             sink.add(Diagnostic::error(item.span, format!("{rule}: `kind` is missing")));
         }
@@ -178,8 +178,8 @@ fn check_kind(
     Some(())
 }
 
-/// Reads `pattern`, which replaces the directory part of exported paths. An empty text leaves paths
-/// unchanged, as in mgmt.
+/// Reads `pattern`. Despite its name, this key holds a directory, which replaces the directory part
+/// of exported paths. An empty text leaves paths unchanged, as in mgmt.
 fn directory(rule: &str, value: &Node, sink: &mut Findings) -> Option<String> {
     let text = scalar::text("pattern", value, sink).filter(|text| !text.is_empty())?;
     if !text.starts_with('/') {

@@ -29,8 +29,9 @@ pub(crate) const KEYS: [&str; 24] = [
 /// resource.
 const NOT_WITH_GATHER: [&str; 7] = ["take", "drop", "as", "into", "set", "unset", "conflict"];
 
-/// Whether an item of `collect` is a full rule. A full rule has a known key other than mgmt's
-/// `kind` and `pattern`.
+/// Whether an item of `collect` is a [`FullRule`] rather than the short form `{kind, pattern}`.
+/// True if the item uses a key that the short form lacks, such as `where`. Unknown keys do not
+/// count.
 pub(crate) fn is_full(item: &Node) -> bool {
     match &item.data {
         Data::Map(entries) => entries.iter().any(|entry| {
@@ -334,8 +335,8 @@ impl<'a> Reader<'a> {
         rule.expect = expect;
     }
 
-    /// Reads `max_drop` or `hold`. `max_drop` limits how much the number of exports may fall at
-    /// once. After a larger drop, the rule keeps the previous exports for the time in `hold`.
+    /// Reads the key `max_drop` (a percentage) or `hold` (a duration). If more than that percentage
+    /// of the exports disappears at once, the rule keeps the previous exports for that duration.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {
@@ -492,7 +493,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reports a rule that does not limit the paths of `kind`. Kinds without a path need no limit.
+    /// Reports that the rule must confine its resources to a directory. Does nothing if resources
+    /// of this kind have no path.
     fn needs_directory(&mut self, rule: &FullRule, kind: &Kind) {
         let Some(place) = kind.places().first() else { return };
         let (keys, fields) = match (&rule.gather, kind.name()) {
@@ -507,7 +509,8 @@ impl<'a> Reader<'a> {
         );
     }
 
-    /// Checks a rule that removes resources whose exports were withdrawn.
+    /// Checks that `gone: remove` is allowed in this rule, and that each of the rule's kinds
+    /// supports it.
     fn removes(&mut self, rule: &FullRule, made: &[&Kind]) {
         if !rule.allow.contains(&Consent::Remove) {
             self.say(rule.span, "`gone: remove` needs `allow: [remove]`");

@@ -1,4 +1,5 @@
-//! Reads selectors of hosts and conditions on exports. Reports an invalid pattern at its position.
+//! Reads host selectors, and the `where` conditions of collect rules. Reports an invalid pattern at
+//! its position.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,7 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
     }
 }
 
-/// Why this text cannot match a host name.
+/// Returns an error message if this text can never match a host name.
 fn no_host(text: &str) -> Option<String> {
     if text.contains(['*', '?', '[', '{', '!', '\\']) {
         return None;
@@ -207,13 +208,14 @@ pub(crate) fn chooses_hosts(condition: &Where) -> bool {
     }
 }
 
-/// Whether a matcher names specific values. False for a matcher such as `*`, and for a negation.
+/// Whether a matcher accepts only specific values. False for a matcher such as `*`, and for a
+/// negation.
 fn chooses(matcher: &Matcher) -> bool {
     match matcher {
         Matcher::Is(_) => true,
         Matcher::Glob(text) => text.chars().any(char::is_alphanumeric),
-        // Try the regular expression on a few arbitrary names. If it matches any of them, assume
-        // that it matches every host.
+        // This is a heuristic. An expression for specific hosts is unlikely to match one of these
+        // made-up names. So treat an expression that matches one as a catch-all, like `.*`.
         Matcher::Regex(_) => ["\u{1}", "a", "zz-9.q"]
             .iter()
             .all(|anything| Pattern::new(matcher).is_ok_and(|pattern| !pattern.matches(anything))),

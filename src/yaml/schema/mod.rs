@@ -113,7 +113,8 @@ fn schema_with(kinds: &[&Kind]) -> Value {
     schema["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     schema["title"] = json!("a quorate graph file");
     schema["$defs"] = Value::Object(defs);
-    // quorate ignores this key with a warning, because graphs do not run over ssh.
+    // In mgmt, `remote` runs graphs over ssh. quorate cannot do that, and ignores the key with a
+    // warning.
     schema["properties"]["remote"] = json!({"deprecated": true, "description": "has no effect"});
     schema
 }
@@ -167,8 +168,8 @@ fn scalar(doc: &str) -> Value {
     json!({"type": ["string", "number", "boolean", "null"], "description": doc})
 }
 
-/// The schema of a boolean. It also lists the YAML 1.1 spellings, because an editor that uses YAML
-/// 1.2 reads them as text.
+/// The schema of a boolean. quorate accepts YAML 1.1 spellings such as `yes`. An editor that uses
+/// YAML 1.2 reads them as strings, so the schema must allow these strings too.
 fn truth() -> Value {
     json!({"anyOf": [
         {"type": ["boolean", "null"]},

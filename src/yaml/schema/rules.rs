@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::{object, reference};
 use crate::yaml::rules::{rule, select};
 
-/// A collect rule in mgmt's format or in quorate's format. Editors suggest the keys of both
-/// formats.
+/// A collect rule, in the short form (`{kind, pattern}`) or the full form. One schema covers both,
+/// so a text editor suggests the keys of both forms.
 pub(super) fn rule_of_any_form() -> Value {
     let keys: Vec<&'static str> = rule::KEYS.into_iter().chain(["pattern"]).collect();
     object(&keys, rule_key, &["kind"])

@@ -1,4 +1,5 @@
-//! Handles map keys during parsing: shares one copy of equal keys, and reports duplicate keys.
+//! Handles map keys during parsing. Interns their strings, and reports a key that appears twice in
+//! one map.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -7,14 +8,15 @@ use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The maximum number of different keys that get a shared copy. All kinds together have fewer
-/// fields than this.
+/// The maximum number of interned keys. Most keys are field names, and the limit is higher than the
+/// number of fields of all kinds together.
 const KEYS_MAX: usize = 1_000;
 
 /// The keys of a map with their positions.
 pub(crate) type MapKeys = BTreeMap<Rc<str>, Span>;
 
-/// The shared copies of keys.
+/// The interned map keys. A key such as `name` is allocated once, however often it appears in the
+/// file.
 #[derive(Default)]
 pub(crate) struct Keys(HashSet<Rc<str>>);
 
@@ -44,7 +46,8 @@ pub(crate) enum NextValue {
     Refused,
 }
 
-/// Records a key, and reports it if it is a duplicate. Returns the role of the next node.
+/// Records a map key in `seen`, and reports a duplicate. Returns how the parser must treat the
+/// value that follows the key.
 pub(crate) fn accept(
     text: Rc<str>,
     plain: bool,

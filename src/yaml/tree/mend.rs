@@ -17,7 +17,7 @@ struct Change {
     at: usize,
     /// The number of characters that this change removed.
     shorter: usize,
-    /// The number of characters that this change and all earlier changes removed.
+    /// The sum of `shorter` over all changes up to and including this one.
     before: usize,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn mend(text: &str) -> Option<Mended> {
     (!changes.is_empty()).then_some(Mended { text: out, changes })
 }
 
-/// The length of the escape sequence that replaces a surrogate pair, in characters.
+/// The number of characters in `\UXXXXXXXX`, the escape sequence that replaces a surrogate pair.
 const PAIR: usize = 10;
 
 /// Decodes a surrogate pair at the start of the text. Returns the character and the length of the
@@ -70,7 +70,9 @@ impl Mended {
         at + self.changes[..before].last().map_or(0, |one| one.before)
     }
 
-    /// Whether a change has altered the value between these positions.
+    /// Whether [`mend`] has corrupted the scalar in the range `from..to`. Replacing a tab inside a
+    /// scalar always changes its value. Replacing a surrogate pair is harmless only in double
+    /// quotes, where escape sequences are decoded.
     pub(crate) fn alters(&self, from: usize, to: usize, double_quoted: bool) -> bool {
         let first = self.changes.partition_point(|one| one.at < from);
         let inside = self.changes[first..].iter().take_while(|one| one.at < to);
@@ -104,7 +106,8 @@ mod tests {
 
     #[test]
     fn no_value_is_changed_on_the_way() {
-        // The tab within the text belongs to the value. The tab after the colon does not.
+        // The tab after `mode:` may become a space. A tab inside `content` belongs to the value, so
+        // it must be kept, or the file must be rejected.
         let said = content("mode:\t\"0600\"\n    content: \"a:\\tb\"");
         assert_eq!(said.as_deref(), Ok("a:\tb"));
         let literal = content("mode:\tx600\n    content: |\n      a:\tb");

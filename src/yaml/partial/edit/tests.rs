@@ -21,8 +21,8 @@ impl Known {
         Some(Known { text: text.to_owned(), program: program?, seams })
     }
 
-    /// Applies the edit and returns its `in_place` flag, or `None` if the whole text must be read.
-    /// Checks that the result is equal to the result of reading the whole text.
+    /// Parses only the changed part of `new`, and checks the result against a full parse. Returns
+    /// [`Edit::in_place`], or `None` if the changed part cannot be parsed separately.
     fn edit(&mut self, new: &str) -> Result<Option<bool>, String> {
         let Some(edit) = edit(&self.text, &self.program, &self.seams, new) else {
             return Ok(None);
@@ -253,8 +253,8 @@ pub(in crate::yaml) fn changed(text: &str, (at, size, piece): &(Index, usize, St
     let end = text.floor_char_boundary((start + size % 13).min(text.len())).max(start);
     let line = |at: usize| text[..at].rfind('\n').map_or(0, |at| at + 1);
     let put = |start, end, piece: &str| format!("{}{piece}{}", &text[..start], &text[end..]);
-    // Most changes at random positions make the text invalid, so also change whole entries and
-    // single words.
+    // Replacing random bytes usually makes the text invalid. So some cases add or remove a whole
+    // entry, or replace a single word.
     let dashes = text.match_indices("- ").map(|(at, _)| at);
     let mut entries = dashes.filter(|at| text[line(*at)..*at].trim().is_empty()).map(line);
     let entry = entries.find(|at| *at >= start);
