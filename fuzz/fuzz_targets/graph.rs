@@ -1,5 +1,5 @@
-//! A valid program always compiles to the same graph, and the graph has no cycle. The target `yaml`
-//! covers invalid texts.
+//! A valid program always compiles to the same graph, and the graph has no cycle. Invalid texts
+//! have their own fuzz target, `yaml`.
 
 #![no_main]
 

@@ -1,6 +1,6 @@
-//! Arbitrary bytes in place of a sealed field must fail to decrypt, without a panic. The recipients
-//! can decrypt a sealed field only if it was not modified. The target also tries arbitrary bytes as
-//! a key.
+//! Fuzzes the sealed (encrypted) fields of exports. Decryption must succeed only if the encrypted
+//! bytes are unmodified. With any other bytes, it must fail without a panic. Also parses arbitrary
+//! input as a key.
 
 #![no_main]
 
@@ -54,7 +54,8 @@ fuzz_target!(|input: (&str, &[u8], u16, u8, &str, &[u8])| {
     exported(text, context, bytes);
 });
 
-/// An export with a forged sealed field must not be applied. The reason must fit on one line.
+/// Checks that an export with a forged sealed field is rejected, and that the error message fits on
+/// one line.
 fn exported(name: &str, lock: &str, bytes: &[u8]) {
     let host = |name| HostName::parse(name).expect("it is a name");
     let mut me = ThisHost::new(host("lb1"));

@@ -31,8 +31,8 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // This compilation used the previous version of the graph file. The newest version is
-            // still rejected, so keep its error.
+            // The newest version of the graph file was rejected, and the agent went back to the
+            // previous version. Only that previous version has just compiled, so keep the error.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -43,20 +43,20 @@ impl Agent {
     }
 
     /// Whether this host still has to learn which deploy it runs. Until it knows, it must not
-    /// publish its list of exports. The list would be empty, and would withdraw the exports that
-    /// the agent published before its restart.
+    /// publish its list of exports, which is still empty. Publishing an empty list would withdraw
+    /// all exports that the agent published before its restart.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
         is_undecided && self.executor.running.generation == 0
     }
 
-    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active and continues
-    /// to follow the exports of other hosts.
+    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active. The agent then
+    /// keeps updating the previous graph when other hosts change their exports.
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
-        // Forget any deploy that was rejected earlier, so that a retry cannot replace the new
-        // deploy.
+        // The agent keeps a rejected deploy and tries it again later. Forget that deploy now.
+        // Otherwise, a later attempt could succeed and replace the new deploy.
         self.graph_file.forget_rejected();
         match loaded {
             Ok((source, warnings)) => {
@@ -113,8 +113,9 @@ impl Agent {
         // The engine must not converge while it expects further changes of the graph.
         self.report_completeness().await;
         if !is_amended {
-            // Some exports of the old graph may still be waiting for their resource to run. Drop
-            // these exports, because they could reveal fields that the new graph seals.
+            // An export can be delayed until its resource starts to run. Forget the delayed exports
+            // of the old graph. Otherwise, a run in the new graph would publish an old export, even
+            // if that export has a plain-text field that should now be encrypted.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -131,8 +132,8 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // Check again whether the graph is complete. This host may collect its own exports, which
-        // were not known before `publish_own`.
+        // A host can collect its own exports. Its graph is then complete only if those exports have
+        // arrived. `publish_own` has just set which exports to expect, so check again.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -172,23 +173,25 @@ impl Agent {
         }
     }
 
-    /// Applies a changed graph file. If it does not compile, the previous graph stays active and
-    /// continues to follow the exports of other hosts.
+    /// Applies a changed graph file. If the agent cannot build a graph from the file, the previous
+    /// version stays active. The agent then keeps updating the previous graph when other hosts
+    /// change their exports.
     async fn take_change(&mut self, change: Change) {
         let rules = self.graph_file.program().collect.clone();
         let was_planned = self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         let before = self.graph_file.apply(change);
         let remembered = self.desired.planner.clone();
-        // If this read of the graph file is a retry, log the change only if the file compiles.
+        // The agent retries a rejected file when exports or labels change. Log a retry only if it
+        // succeeds.
         let retry = self.graph_file.take_retry();
         let taken = self.desired.completeness.taken.replace(Instant::now());
         if !retry {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // If the collect rules have changed, do a trial compilation first. Without the trial,
-        // `compile` would subscribe to the exports that the new rules select, even if the file is
-        // then rejected.
+        // `compile` subscribes to exports before it knows whether the file is valid. A rejected
+        // file must not change the subscriptions. So if the collect rules differ, check the file
+        // first.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -204,16 +207,17 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // Process the exports again. The previous graph lacks any exports that arrived during the
-        // compilation of the new file.
+        // The failed compilation may have marked new exports as seen, although they never reached
+        // the running graph. Mark the exports as changed, so that the agent processes them again.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // `revert` may have parsed the old text into a new `Program` value. Tell the
-                // planner that this value equals the planner's current program.
+                // The planner recognizes its `Program` by address. `revert` may have parsed the old
+                // text again, which gives an equal `Program` at a new address. Pass on that
+                // address.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -224,13 +228,15 @@ impl Agent {
     fn try_out(&self) -> Result<(), Vec<Diagnostic>> {
         let (view, overrides) = (self.exchange.tasks.exports.borrow(), &self.settings.everywhere());
         let (program, Exchange { me, site, .. }) = (self.graph_file.program(), &self.exchange);
-        // The view may lack exports that the new rules select, so it counts as incomplete.
+        // This host has not subscribed to the exports for the new rules yet. So compile with the
+        // assumption that some exports are missing.
         let (exports, known) = (&view.exports, KnownExports::default());
         let input = Input { program, me, site, exports, known, overrides };
         self.desired.planner.clone().step(self.executor.clock.start.elapsed(), input).map(drop)
     }
 
-    /// Applies an edit. If it affects no other resources, only the edited resources are compiled.
+    /// Applies an edit of the graph file. Compiles only the edited resources if the rest of the
+    /// graph is unaffected.
     async fn take_edit(&mut self, edit: Edit, text: String) {
         let everywhere = self.settings.everywhere();
         // A file with collect rules needs a full compilation, because the rules compare the
@@ -281,8 +287,8 @@ impl Agent {
         if !program.collect.is_empty() || (relabelled && depends_on_labels(program)) {
             return self.apply_desired().await;
         }
-        // Publish the list even if it is empty. This withdraws the exports that the agent published
-        // before its restart.
+        // Publish this host's list of exports even if it is empty. The store may still hold exports
+        // from before a restart of the agent, and an empty list withdraws them.
         self.publish_own();
         self.exports_changed().await;
     }
@@ -326,8 +332,8 @@ impl Agent {
         self.note_certainty();
     }
 
-    /// Updates `is_graph_sure`. If this flag is true, a directory with `purge` may treat every path
-    /// that is not in the graph as unmanaged.
+    /// Decides whether `purge` can safely remove every file that the graph does not name, and
+    /// stores the result in `is_graph_sure`.
     fn note_certainty(&mut self) {
         let collects = !self.graph_file.program().collect.is_empty();
         let sure = self.desired.collected_before.is_sure(collects);
@@ -348,9 +354,9 @@ impl Agent {
         KnownExports { now, once: read && settled }
     }
 
-    /// Records whether the graph includes all exports that the collect rules select. Resources with
-    /// `purge` wait until the graph is complete in this sense. Returns true if the graph has just
-    /// become complete.
+    /// Checks whether the graph is complete, and stores the result. A complete graph includes every
+    /// export that matches a collect rule. Resources with `purge` wait until then. Returns true if
+    /// the graph has just become complete.
     fn completes(&mut self, view: &ExportsView, withheld: bool) -> bool {
         let program = self.graph_file.program();
         let completeness = &mut self.desired.completeness;
@@ -370,8 +376,9 @@ impl Agent {
         lacked && whole
     }
 
-    /// Runs the resources that waited for a complete graph, if the graph has just become complete.
-    /// `just_now` is the result of `completes`. Call this after the graph has started.
+    /// Runs the resources with `purge` once the graph includes every collected export. The
+    /// parameter `just_now` is true if the graph has just reached that state, as
+    /// [`Self::completes`] reports. Call this only after the engine has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

@@ -14,7 +14,8 @@ use crate::ident::{counted, shown};
 
 /// The convergence state that the agent last sent to the engine and to the log.
 pub(super) struct Convergence {
-    /// The last value sent in `Event::Complete`: whether all exports and disk writes are complete.
+    /// The last value sent in `Event::Complete`. True if the agent was waiting neither for the
+    /// exchange of exports nor for a write to disk.
     is_complete: bool,
     /// Whether the agent has logged its convergence and has been idle since then.
     is_logged: bool,
@@ -50,8 +51,8 @@ impl Default for Convergence {
 }
 
 impl Agent {
-    /// Tells the engine whether all exports and disk writes are complete, each time the answer
-    /// changes. The convergence timer starts only when they are complete.
+    /// Notifies the engine when the agent starts or stops waiting for exports or for writes to
+    /// disk. The engine starts its convergence timer only when the agent waits for neither.
     pub(super) async fn report_completeness(&mut self) {
         let complete = self.has_exchanged() && self.is_on_disk() && self.is_deploy_saved();
         if complete != self.convergence.is_complete {
@@ -65,8 +66,9 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Reports to the deploy-following task whether all resources have run. Once they have run, the
-    /// task makes a final check: the new deploy must not have cut this host off from the store.
+    /// Lets the task that watches for deploys know whether all resources have run. After a new
+    /// deploy, that task waits for the resources. Then it checks that this host still reaches the
+    /// store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
@@ -140,8 +142,8 @@ impl Agent {
         all
     }
 
-    /// Whether nothing is running or pending. The status shows this as `converged`, independent of
-    /// `--converged-timeout`.
+    /// Whether the agent is idle and has no pending work. The status shows this as `converged`,
+    /// regardless of `--converged-timeout`.
     pub(super) fn has_settled(&self) -> bool {
         let quiet = self.executor.engine.is_quiescent();
         self.convergence.is_complete && quiet && !self.exchange.has_new_exports()
@@ -149,9 +151,9 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // The store may still have this host's convergence record from before the restart. Keep
-        // that record until the host either knows which deploy to run or has to report a rejected
-        // deploy.
+        // Just after a restart, the agent does not know yet which deploy to run. Until it knows,
+        // leave the convergence status from before the restart in the store. The exception is a
+        // rejected deploy, which has to be reported.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;
@@ -162,7 +164,7 @@ impl Agent {
     }
 
     /// Describes which deploy this host runs, and which resources failed. Failures are listed only
-    /// after convergence, because earlier failures may be temporary.
+    /// once the host has converged. Until then, a failure may be temporary.
     pub(super) fn deploy_status(&self) -> DeployStatus {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
         let unrendered = &self.desired.template_failures;

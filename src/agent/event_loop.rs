@@ -192,8 +192,8 @@ impl Agent {
         if *is_graph_file_touched {
             self.graph_file.read_again();
         }
-        // After a failed disk sync, the agent never converges. So an agent that is set to exit on
-        // convergence must exit here instead.
+        // Suppose the agent is set to exit once it has converged. After a failed disk sync, it
+        // never converges and would run for ever. So exit with an error now.
         let exits = self.settings.converged.is_some_and(|one| one.exit);
         if news.has_watcher_ended || (news.has_sync_failed && exits) {
             let event = self.shutdown.end(EXIT_FAILED);
@@ -217,7 +217,8 @@ impl Agent {
         }
     }
 
-    /// Publishes the exports that were waiting for their resource to start running.
+    /// Publishes the exports of the resources that have just started to run. These exports were
+    /// delayed until then, because a start shows that the resource's dependencies have succeeded.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

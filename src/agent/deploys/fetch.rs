@@ -3,8 +3,9 @@
 use crate::deploy::{DeployRecord, Directory, RunningDeploy, data_key};
 use crate::store::{Store, StoreError};
 
-/// Reads the data in pieces, since one large request could time out on a slow connection. The inner
-/// error is the reason why the data cannot be used.
+/// Reads the data of a deploy in pieces, since one large request could time out on a slow
+/// connection. Returns `Err` if a request fails, and `Ok(Err(reason))` if the data is incomplete or
+/// damaged.
 pub(crate) async fn fetch(
     store: &dyn Store,
     deploy: &RunningDeploy,

@@ -19,10 +19,10 @@ use crate::cluster::shell::fault;
 use crate::deploy::{self, Deploys, Next, RunningDeploy};
 use crate::store::follow::{FollowEvent, follow};
 
-/// How long a starting agent waits for the newest deploy. After that, it applies the deploy in its
-/// state directory.
+/// How long a starting agent waits for the store to deliver the newest deploy. After that, the
+/// agent falls back to the deploy that it saved on disk earlier.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The pause after a deploy could not be fetched or written.
+/// How long to wait before trying again, if fetching or writing a deploy has failed.
 const RETRY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
 const CUT_OFF: &str = "the host lost contact with the cluster after it applied the deploy; run \
@@ -50,7 +50,8 @@ struct FollowerState {
     running: Option<RunningDeploy>,
     /// The hashes of the running deploy's input files.
     inputs: BTreeSet<String>,
-    /// The deploys that failed their trial: they cut this host off from its cluster.
+    /// The deploys that this host must not apply again, because it lost contact with its cluster
+    /// after applying them.
     abandoned: Vec<RunningDeploy>,
     /// The last rollback that was reported to the agent.
     rolled_back: Option<u64>,
@@ -80,8 +81,9 @@ impl Follower {
         };
         while !self.events.is_closed() {
             tokio::select! {
-                // Check first whether the agent has switched to another deploy. Otherwise, the
-                // result of the old deploy's trial could be applied to the new deploy.
+                // Check first whether the agent has switched to another deploy. `state.trial` may
+                // still be testing whether the old deploy has broken the connection to the cluster.
+                // That result must not count for the new deploy.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.accepts = true,
@@ -107,8 +109,8 @@ impl Follower {
         }
     }
 
-    /// Reports a rollback to the agent's loop. The report is delayed until the restored deploy has
-    /// been sent to the loop.
+    /// Reports a rollback to the agent's event loop. If the rollback makes this host switch to an
+    /// older deploy, that deploy is sent first.
     async fn report_rollback(&self, state: &mut FollowerState) {
         let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
         if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
@@ -162,19 +164,21 @@ impl Follower {
         drop(self.events.send(DeployEvent::Prepared(Box::new(prepared))).await);
     }
 
-    /// Starts the trial of the deploy that the agent now runs. The trial checks that the host still
-    /// reaches its cluster. If the deploy needs no trial, saves it immediately.
+    /// Handles the agent's switch to another deploy. Starts a trial, which checks that the host
+    /// still reaches its cluster. A deploy that needs no trial is saved to the state directory
+    /// immediately.
     async fn graph_changed(&mut self, state: &mut FollowerState) {
         let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
-            // The agent has rejected its first deploy. Fall back to the saved deploy now, so that
-            // the agent is not left without a graph.
+            // The agent has no graph, because it rejected the first deploy that it received since
+            // it started. The state directory may hold a deploy from before the restart. Fall back
+            // to that deploy now.
             state.fallback = state.fallback.map(|_| Instant::now());
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // After a failed trial, the host returns to the saved deploy. So a deploy gets no trial if
-        // nothing is saved yet. A deploy also needs a higher ID than the saved deploy to get a
-        // trial. Otherwise, a failed trial could restore a saved deploy that was rolled back.
+        // A failed trial makes the host go back to the saved deploy. So run a trial only if a saved
+        // deploy exists and is older than the new one. Suppose an operator rolls back from the
+        // saved deploy 5 to deploy 4. A failed trial of deploy 4 would undo that rollback.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -196,7 +200,8 @@ impl Follower {
         self.saved.send_replace(state.running.clone());
     }
 
-    /// Returns to the saved deploy. The host rejects the running deploy from now on.
+    /// Gives up the running deploy after a failed trial, and switches back to the previous deploy
+    /// from the state directory. This host will not apply the failed deploy again.
     async fn abandon(&self, state: &mut FollowerState) {
         let Some(deploy) = state.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
@@ -214,16 +219,18 @@ impl Follower {
              deploy"
         );
         state.abandoned.push(deploy.clone());
-        // If the previous deploy no longer compiles, the agent keeps the new one. To cover that
-        // case, wait until the store answers again, and then save the new deploy. If the previous
-        // deploy does compile, `graph_changed` cancels this wait.
+        // The agent now gets the previous deploy back. Normally it switches, and `graph_changed`
+        // drops the future below. But if the previous deploy no longer compiles, the agent keeps
+        // running the new deploy. The future then lets the new deploy pass its trial as soon as the
+        // store answers again.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;
         self.send(state, previous).await;
     }
 
-    /// Gives the saved deploy to an agent that has no graph yet.
+    /// Sends the deploy from the state directory to the event loop, because the agent has no graph
+    /// yet.
     async fn fall_back(&self, state: &mut FollowerState) {
         state.fallback = None;
         let saved = state.running.clone().filter(|one| state.sent != Some(Some(one.clone())));
@@ -238,7 +245,7 @@ impl Follower {
     }
 }
 
-/// Awaits the future in `work`, then sets `work` to `None`. Never returns if `work` is `None`.
+/// Awaits the future in `work`, then clears `work`. If there is no future, waits for ever.
 async fn finished<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
     let Some(future) = work else { return std::future::pending().await };
     let result = future.await;

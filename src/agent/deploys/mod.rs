@@ -37,13 +37,14 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// A deploy that this host does not apply, with the reason.
+    /// Creates the value for a deploy that this host rejects. `why` is the reason.
     fn rejected(deploy: &RunningDeploy, why: String) -> Self {
         let (deploy, loaded) = (Some(deploy.clone()), Err(FileRefused::new(why)));
         Prepared { deploy, inputs: BTreeSet::new(), loaded, is_substitute: false }
     }
 
-    /// Marks this deploy as the substitute for a newer one.
+    /// Marks this deploy as a fallback. The agent runs it only because the newest deploy is
+    /// rejected or unavailable.
     fn into_substitute(self) -> Self {
         Prepared { is_substitute: true, ..self }
     }
@@ -52,10 +53,10 @@ impl Prepared {
 /// The graph that the agent runs, as reported to the deploy follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InForce {
-    /// No graph, because the first deploy was rejected.
+    /// The agent has not applied any deploy since it started.
     Nothing,
-    /// The running deploy and the hashes of its input files. `None` if no deploy is meant
-    /// for this host.
+    /// The deploy that the agent runs, and the hashes of its input files. The first field is `None`
+    /// if no deploy is meant for this host.
     Deploy(Option<RunningDeploy>, BTreeSet<String>),
 }
 
@@ -71,10 +72,11 @@ enum Activity {
 pub(super) enum DeployEvent {
     /// The agent should apply this deploy.
     Prepared(Box<Prepared>),
-    /// The running deploy has been saved, so the agent can converge.
+    /// The running deploy has been saved to the state directory. The agent does not report
+    /// convergence before this event.
     Saved,
-    /// The deploy with this ID was rolled back. If this host has to switch to an older deploy, the
-    /// `Prepared` event for that older deploy has already been sent.
+    /// The deploy with this ID was rolled back. A rollback can make this host switch to an older
+    /// deploy. The `Prepared` event for that deploy always arrives before this event.
     RolledBack(Option<u64>),
 }
 
@@ -93,9 +95,9 @@ pub(super) struct DeployFollower {
     /// True until the agent knows which deploy to run. During this time, it runs no graph and
     /// withdraws no exports.
     pub(super) is_undecided: bool,
-    /// The newest deploy, if it cannot be used.
+    /// The ID of the newest deploy and the error, if this host has rejected that deploy.
     pub(super) rejected: Option<RejectedDeploy>,
-    /// The newest deploy whose rollback the agent has processed.
+    /// The ID of the newest rolled-back deploy. It is set once the agent has handled the rollback.
     pub(super) rolled_back: Option<u64>,
     /// The deploy that was tried last.
     tried: Option<Tried>,
@@ -112,7 +114,8 @@ impl DeployFollower {
         if settings.input != Input::Empty || settings.cluster.is_none() {
             return None;
         }
-        // The queue holds one deploy, which is fetched while the agent compiles the previous one.
+        // With room for one event, the task can fetch the next deploy while the agent compiles the
+        // previous one.
         let (sender, events) = mpsc::channel(1);
         let (in_force, running) = watch::channel(InForce::Nothing);
         let reader = Reader {
@@ -165,17 +168,18 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Reports whether all resources of the running deploy have run. After a new deploy, the agent
-    /// checks that the host still reaches its cluster. This check (the "trial") first waits for the
-    /// report, up to a time limit.
+    /// Lets the background task know whether all resources of the running deploy have run. After a
+    /// new deploy, the task waits for the resources, up to a time limit. Then it checks that the
+    /// host still reaches its cluster.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
         self.activity.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
     }
 
-    /// Records which deploy the agent is about to apply, and returns its graph file. Returns `None`
-    /// if the deploy is only a fallback and the agent has already applied another deploy.
+    /// Records which deploy the agent is about to apply, and returns its graph file. An older
+    /// deploy can arrive as a fallback, so that the agent is not left without a graph. Returns
+    /// `None` for such a fallback if the agent already runs a deploy.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,
@@ -189,7 +193,7 @@ impl DeployFollower {
     }
 
     /// Records the result of the last attempt to apply a deploy. `error` is the reason why the
-    /// newest graph does not run.
+    /// attempt failed.
     pub(super) fn settle(&mut self, running: Option<&RunningDeploy>, error: Option<&str>) {
         let Some(Tried { deploy, inputs, is_substitute }) = &self.tried else { return };
         if let Some(why) = error {
@@ -200,8 +204,9 @@ impl DeployFollower {
                 self.rejected = rejected;
             }
             if self.is_undecided {
-                // Notify the follower task even if the value is unchanged. The notification makes
-                // the task fall back to the saved deploy.
+                // The agent has no graph to run. The channel already holds `Nothing`, but sending
+                // it again wakes the background task. The task responds with the last deploy that
+                // was saved in the state directory.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -24,7 +24,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Loads a deploy from the state directory, as a fallback for a newer deploy that is unusable.
+    /// Loads a deploy from the state directory. The agent falls back to this deploy when it cannot
+    /// use a newer one.
     pub(super) async fn stored(&self, deploy: Option<RunningDeploy>) -> Option<Prepared> {
         let (storage, wanted) = (self.storage.clone(), deploy.clone()?);
         let read = tokio::task::spawn_blocking(move || storage.data(&wanted));
@@ -41,9 +42,9 @@ impl Reader {
         }
     }
 
-    /// Fetches a deploy and reads this host's graph file from it. After an error, the caller must
-    /// retry. For an invalid deploy, the function returns `Ok`, with the reason in
-    /// `Prepared::loaded`.
+    /// Fetches a deploy and reads this host's graph file from it. `Err` means a temporary problem,
+    /// and the caller must retry. A retry cannot fix an invalid deploy, so that case returns `Ok`,
+    /// with the error in `Prepared::loaded`.
     pub(super) async fn prepare(
         self,
         wanted: Option<RunningDeploy>,
@@ -75,8 +76,9 @@ impl Reader {
         }
     }
 
-    /// Reads this host's graph file, and writes the input files named in that file. Fails if they
-    /// cannot be written.
+    /// Parses this host's graph file from the deploy's data. The graph can refer to other files of
+    /// the deploy, such as the `source` of a file resource. Extracts these input files into the
+    /// state directory, and fails if they cannot be written.
     pub(super) async fn load(
         &self,
         deploy: Option<RunningDeploy>,

@@ -17,23 +17,25 @@ use serde::{Deserialize, Serialize};
 use crate::deploy::{Directory, Input, RunningDeploy};
 use crate::state_file::{self, Survives};
 
-/// The subdirectory of the state directory that holds deploys.
+/// Deploys are kept in this subdirectory of the state directory.
 const FOLDER: &str = "deploy";
-/// The file that names the deploy that the agent runs.
+/// This file records which deploy the agent runs.
 const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
-/// How many abandoned deploys a host remembers. The store keeps the same number of deploys. A host
-/// abandons a deploy if the deploy cuts the host off from its cluster.
+/// A host abandons a deploy if it loses contact with its cluster after applying the deploy. It
+/// remembers this many abandoned deploys. That is enough, because the store keeps only the 50
+/// newest deploys.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;
 
-/// The deploys of one agent on the disk.
+/// The deploys that an agent keeps in its state directory.
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     folder: PathBuf,
-    /// Allows one write at a time. The thread of a cancelled deploy may still be writing.
+    /// Allows one write at a time. The lock is needed because a thread keeps writing even after its
+    /// deploy was cancelled.
     writing: Arc<Mutex<()>>,
 }
 
@@ -66,7 +68,8 @@ impl Storage {
         self.read().running.map(|one| one.deploy)
     }
 
-    /// The deploys that cut this host off from its cluster.
+    /// The deploys that this host must not apply again, because it lost contact with its cluster
+    /// after applying them.
     pub(super) fn abandoned(&self) -> Vec<RunningDeploy> {
         self.read().abandoned
     }

@@ -14,15 +14,15 @@ use crate::store::{Store, StoreError};
 const RETRY: Duration = Duration::from_secs(1);
 /// The time between two checks while resources are running.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How long the check waits for the resources of the deploy. A limit is needed because some graphs
-/// never converge.
+/// How long [`passes`] waits for all resources of the deploy to finish. A limit is needed because
+/// some graphs never converge.
 const RUNS_LIMIT: Duration = Duration::from_secs(600);
 
 /// Waits until the resources of the deploy have run. Then probes the store, and returns whether it
 /// answers within `limit`.
 ///
-/// While resources are running, the store is also probed at intervals, because a resource may hang
-/// after an earlier resource has cut the network.
+/// Suppose one resource breaks the network, and the next resource hangs as a result. To detect this
+/// case early, the function also probes the store at intervals while it waits.
 pub(super) async fn passes(
     store: Arc<dyn Store>,
     deploy: RunningDeploy,

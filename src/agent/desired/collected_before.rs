@@ -1,9 +1,10 @@
-//! Records in the state directory whether this host has ever collected exports of other hosts.
+//! Keeps a file in the state directory that says whether this host has ever collected exports of
+//! other hosts.
 //!
-//! A directory with `purge` removes everything that the graph does not name. If the state directory
-//! is lost or `--collect` is omitted, the graph may lack the resources of other hosts. The files
-//! collected earlier then look unmanaged. So, until the host collects exports again, the purge
-//! keeps all files that existed at its first run.
+//! `purge` removes every file in a directory that the graph does not name. Suppose the state
+//! directory is lost, or the agent restarts without `--collect`. The graph may then lack resources
+//! of other hosts, and `purge` would remove their files. To prevent this, `purge` notes which files
+//! exist when it first runs. It keeps those files until the host collects exports again.
 
 use std::path::Path;
 
@@ -13,25 +14,26 @@ use crate::state_file::{Survives, write_from_task};
 
 /// The name of the record file in the state directory.
 const FILE: &str = "heard";
-/// The file contains this line if this host has collected exports of other hosts.
+/// The line in [`FILE`] that means: this host has collected exports of other hosts.
 const OTHERS: &str = "others";
-/// The file contains this line if this host has collected exports while `--collect` was set.
+/// The line in [`FILE`] that means: this host has collected an export while running with
+/// `--collect`.
 const RULES: &str = "--collect";
 
-/// The sources that this host has collected from since its state directory was created.
+/// What this host has collected since its state directory was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectedBefore {
     /// Whether this host has collected exports of other hosts.
     others: bool,
-    /// Whether rules of `--collect` have selected any exports.
+    /// Whether this host has collected an export while running with the option `--collect`.
     by_option: bool,
     /// Whether the agent now runs without `--collect`.
     without_option: bool,
 }
 
 impl CollectedBefore {
-    /// Reads the record that earlier agents left in the state directory. `rules` says whether this
-    /// agent was started with `--collect`.
+    /// Reads from the state directory what this host collected before the agent started. The
+    /// parameter `rules` says whether the agent now runs with `--collect`.
     pub(crate) fn recall(state_dir: &Path, rules: bool) -> Self {
         let found = std::fs::read_to_string(state_dir.join(FILE)).unwrap_or_default();
         let says = |wanted: &str| found.lines().any(|line| line == wanted);
@@ -43,16 +45,18 @@ impl CollectedBefore {
         lines.iter().filter(|(said, _)| *said).map(|(_, line)| format!("{line}\n")).collect()
     }
 
-    /// Whether a file that is not in the graph is certainly unmanaged. The answer is false if the
-    /// file could have been collected earlier, from an export that is now missing.
+    /// Whether `purge` can safely remove every file that the graph does not name. Returns false if
+    /// the graph may lack resources that this host collected earlier. The parameter `collects` says
+    /// whether the host has collect rules now.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)
     }
 }
 
-/// Updates the record when this host first collects an export of another host, or first collects an
-/// export while `--collect` is set. With `noop`, nothing is written to the state directory.
+/// Updates `before` from the resources in `collected`. It tracks two facts: whether the host has
+/// collected from another host, and whether it has collected with `--collect`. A change is also
+/// saved in the state directory, unless `noop` is set.
 pub(in crate::agent) async fn note(
     before: &mut CollectedBefore,
     collected: &[Collected],

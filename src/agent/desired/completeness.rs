@@ -1,5 +1,5 @@
-//! Tracks whether this host has read all exports that its collect rules could match. A resource
-//! that purges, or that combines many exports, has to wait until all are read.
+//! Tracks whether this host has read all exports that its collect rules could match. A directory
+//! with `purge` has to wait until then. So does a resource that combines many exports.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,9 @@ use crate::exchange::ExportTopic;
 use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
-/// How long a host expects more exports after its agent starts, or after a new program is loaded.
-/// The host needs this time to read its own exports back from the store, and to learn which hosts
-/// are authenticated.
+/// For this long, the agent assumes that some exports are still on their way. The period begins
+/// when the agent starts, loads a new graph file, or reaches the store again. It gives the host
+/// time to read its own exports back from the store, and to learn which hosts are authenticated.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// How complete the exports were when the graph was made.
@@ -20,15 +20,16 @@ const SETTLING: Duration = Duration::from_secs(5);
 pub(in crate::agent) struct Completeness {
     /// Topics whose exports have all been read at least once.
     known_once: BTreeSet<ExportTopic>,
-    /// The later of two times: when the program was loaded, and when the store became available.
+    /// When the graph file was loaded or when the store became available, whichever was later.
     pub(in crate::agent) taken: Option<Instant>,
     /// Whether the agent was receiving updates from the store when it last checked the exports.
     is_live: bool,
-    /// Until this time, more exports may arrive.
+    /// When the agent stops waiting for more exports. `None` once that time has passed.
     pub(in crate::agent) settles_at: Option<Instant>,
     /// Whether exports of other hosts may be missing in the graph.
     pub(in crate::agent) is_lacking: bool,
-    /// Whether a resource in the graph is waiting for all exports to arrive.
+    /// Whether the graph has a directory with `purge`. The purge has to wait for all exports, or it
+    /// would remove the files that belong to missing exports.
     pub(in crate::agent) has_waiting_purge: bool,
 }
 
@@ -45,8 +46,9 @@ impl Completeness {
         self.settles_at = Some(until).filter(|until| Instant::now() < *until);
     }
 
-    /// Whether all exports that the rules could match were read at least once. The answer stays
-    /// true even while an exporting host is in the middle of updating its exports.
+    /// Whether this host has ever had a complete set of the exports that its rules could match.
+    /// Once true, the result stays true while another host is in the middle of updating its
+    /// exports.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -1,4 +1,5 @@
-//! The resources that should run on this host, and whether all exports for them are known.
+//! The resources that should run on this host, and whether the host has read all exports that it
+//! needs.
 
 pub(crate) mod collected_before;
 mod completeness;
@@ -22,12 +23,14 @@ pub(super) struct DesiredState {
     pub(super) planner: Planner,
     /// Messages that explain why the collect rules do not apply certain exports.
     pub(super) messages: Vec<String>,
-    /// The collected resources that are not applied because a template of their rule fails.
+    /// The collected resources whose collect rule has a template that fails to render. They are not
+    /// applied.
     pub(super) template_failures: Vec<String>,
     /// Collected resources that a restarted agent must remove if they are no longer exported. This
     /// is a copy of the list in the state directory.
     pub(super) pending_removals: Vec<Collected>,
-    /// How current this host's view of the store was when the exports were read.
+    /// The state of the connection to the store (syncing, live or stale) when the exports were
+    /// read.
     pub(super) store_state: StoreState,
     /// The digest of the exports.
     pub(super) exports_digest: String,
@@ -52,7 +55,8 @@ impl DesiredState {
         }
     }
 
-    /// Whether a resource in the graph, or a rule with `gather`, waits for more exports.
+    /// Whether the agent is waiting for the remaining exports. It waits if the graph has a
+    /// directory with `purge`, or if a collect rule uses `gather`.
     pub(super) fn waits_for_more(&self, program: &Program) -> bool {
         let gathers = self.planner.is_unread() && completeness::gathers(program);
         self.completeness.holds_up_a_purge() || gathers

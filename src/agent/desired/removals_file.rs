@@ -1,7 +1,8 @@
-//! Stores pending removals in the state directory. These are the resources collected by rules with
-//! `gone: remove`. After a restart, the agent must remove those that are no longer exported. The
-//! file of pending removals does not exist if the store is only in memory. An agent with `--noop`
-//! does not write this file.
+//! Keeps a file in the state directory that lists the resources collected by rules with
+//! `gone: remove`. An export can be withdrawn while the agent is stopped. From this list, the
+//! restarted agent knows which resources it still has to remove.
+//!
+//! The file is not written with `--noop`, or if the store is only in memory.
 
 use std::path::Path;
 
@@ -13,8 +14,8 @@ use crate::store::Store;
 /// The file in the state directory that lists the pending removals.
 const FILE: &str = "removes.json";
 
-/// Reads the pending removals from before the restart. These collected resources must be removed if
-/// no host exports them any more.
+/// Reads which resources were collected with `gone: remove` before the restart. The agent must
+/// remove each of them that is no longer exported.
 pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     let path = state_dir.join(FILE);
     if !store.leases_expire() {

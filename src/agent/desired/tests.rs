@@ -46,7 +46,7 @@ fn export(from: &str, name: &str, content: &str) -> Arc<Export> {
     })
 }
 
-/// A program on the host h1, without labels or a policy.
+/// A parsed graph file, and the host h1 that runs it. There are no labels and no policy.
 struct Place {
     program: Arc<Program>,
     me: ThisHost,

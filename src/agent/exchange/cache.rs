@@ -1,6 +1,6 @@
-//! Keeps the collected exports in the state directory. A host uses these cached exports if it
-//! cannot reach the store at startup. The file also holds the store's revision, so that the host
-//! can detect an emptied or replaced store.
+//! Keeps the collected exports in a cache file in the state directory. A host uses these cached
+//! exports if it cannot reach the store at startup. The file also holds the store's revision, so
+//! that the host can detect an emptied or replaced store.
 //!
 //! Only the agent's user can read the file. Sealed fields stay sealed in it. A damaged file is
 //! ignored.
@@ -27,8 +27,8 @@ use crate::state_file::{Survives, write_from_task};
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// The pause after a write is the duration of that write multiplied by this factor, within the
-/// limits of `PAUSE`. Writes are expensive, because each one replaces the whole file.
+/// Each write replaces the whole file, which is expensive. So the task then pauses this many times
+/// as long as the write took: 20 s after a write of 5 ms. [`PAUSE`] limits the result.
 const PAUSE_FACTOR: u32 = 4000;
 
 #[derive(Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Reads the convergence records, in which hosts report whether they have converged.
 //!
-//! The records are read on request only. Every host writes its record after each change. If all N
-//! hosts watched these records, each change would cause N × N events.
+//! Every host writes its record after each change. If all N hosts watched these records, each
+//! change would cause N × N events. So the records are read only on request.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,12 @@
-//! Follows the exports of all hosts, and provides the current view of these exports.
+//! Watches the store for the exports of all hosts, and sends the agent an up-to-date view of them.
 //!
-//! The follower watches this host's own records and the presence keys of all hosts. It also watches
-//! the topics (channel and kind) that this host's rules need. It sends the first view after the
-//! initial read. It keeps the last view while the store is unavailable. It also keeps that view if
-//! the store's revision is lower than expected, since the store may have been replaced.
+//! The follower watches this host's own records, and the keys that show which hosts are online. It
+//! also watches the topics (channel and kind) that this host's rules need. The first view is sent
+//! after the initial read.
+//!
+//! The last view stays in use while the store is unavailable. It also stays in use if the store's
+//! revision goes backwards. Such a store was probably replaced or restored, and may lack exports
+//! that are still valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +32,8 @@ use crate::store::{Change, LeaseId, Store};
 const QUEUE: usize = 16;
 
 /// How long to wait for the remaining exports of a host that went offline while it was publishing.
-/// The wait is limited, because no other host will write these exports.
+/// The host may have written them, and the watches may not have delivered them yet. After this
+/// time, the follower uses the exports that it has.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// This host's records in the store, for the publisher.
@@ -37,24 +41,24 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(super) struct OwnRecords {
     /// Whether all prefixes have been read and the store answers.
     pub(super) current: bool,
-    /// How often the connection to the store was lost.
+    /// How many times the connection to the store was lost.
     pub(super) losses: u64,
-    /// The latest known revision of the publisher records. A publisher record summarizes all
-    /// exports of one host.
+    /// The newest revision seen by the watch on publisher records. Each host has one such record,
+    /// which summarizes all its exports.
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The topics in which the follower watches this host's records. Each topic maps to its latest
-    /// known revision.
+    /// The topics (channel and kind) that have a watch on this host's exports, each with the newest
+    /// revision that its watch has seen.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
-    /// Whether this host's export records match the summary in its publisher record.
+    /// Whether the stored exports of this host agree with the checksums in its publisher record.
     pub(super) whole: bool,
-    /// This host's export records and its publisher record.
+    /// The stored exports of this host, and the publisher record that summarizes them.
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// The leases of exports that stay published after this host goes offline. The key is the
-    /// lease's duration in seconds.
+    /// Some exports stay published for a set time after this host goes offline. This maps each such
+    /// time, in seconds, to the lease that those exports share.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
@@ -65,7 +69,7 @@ enum Followed {
     Presences,
     /// The exports of all hosts in a topic.
     Slot(ExportTopic),
-    /// The exports of this host in a topic.
+    /// This host's own exports for one topic.
     Own(ExportTopic),
 }
 
@@ -80,9 +84,9 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// The newest store version that the follower knew when it requested this prefix. If the answer
-    /// has an older version, the store may have been replaced. The comparison ignores versions that
-    /// arrived after the request, because parallel reads can finish in any order.
+    /// The newest store version that the follower knew when it began to read this prefix. If the
+    /// read returns an older version, the store may have been replaced. `Follower::known` cannot
+    /// serve for this check: a parallel read may start later, finish first, and advance that field.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -126,7 +130,7 @@ pub(super) struct Follower {
     interest: Option<Interest>,
     /// Whether all prefixes that the collect rules need have been read at least once.
     started: bool,
-    /// The last store version that the follower trusted.
+    /// The store's identity and revision when the view was last live.
     known: Option<StoreVersion>,
     /// Why the store is not trusted now.
     doubt: Option<String>,
@@ -141,8 +145,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Creates a follower. `known` is the version of the store that the agent saw before its
-    /// restart.
+    /// Creates a follower. `known` is the store's identity and revision, as cached before the agent
+    /// restarted.
     pub(super) fn new(
         store: Arc<dyn Store>,
         host: HostName,
@@ -278,8 +282,9 @@ impl Follower {
         self.update_view();
     }
 
-    /// Follows this host's records in every topic where the host has published or wants to publish
-    /// exports.
+    /// Updates the watches on this host's own exports. There is one watch for each topic (channel
+    /// and kind). A topic needs a watch if this host has exports there, or is about to publish
+    /// some.
     fn follow_own(&mut self) {
         let mut slots = self.own.slots(&self.host);
         if let Some(wanted) = &*self.channels.wanted.borrow_and_update() {
@@ -306,8 +311,8 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // Remember whether the store was answering. If the connection was lost or restored,
-        // `OwnRecords` must be updated, even for a message about other hosts.
+        // `OwnRecords::current` says whether the store answers. Any message can change that, even a
+        // message about other hosts. So remember the old state, to detect a change below.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -395,8 +400,8 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Wait until all topics have been read. Before then, unread exports look as if they
-            // were missing.
+            // Accept the host's exports only after the initial read has finished. Before then, the
+            // missing exports may be in the store and just not read yet.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);
             }
@@ -426,7 +431,7 @@ impl Follower {
         });
     }
 
-    /// The prefixes that the view depends on.
+    /// The watched prefixes that the [`ExportsView`] is built from.
     fn shown_parts(&self) -> impl Iterator<Item = (&Followed, &FollowedPrefix)> {
         self.parts.iter().filter(|(of, _)| !matches!(of, Followed::Own(_)))
     }
@@ -469,8 +474,9 @@ impl Follower {
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
-            // If the store seems replaced or rolled back, the view takes no exports from it. So the
-            // view must take no new topics either: they would look complete and empty.
+            // If the store seems replaced or rolled back, its exports are ignored. Then keep the
+            // old list of fully read topics too. A topic that was added now would appear to be
+            // fully read and to have no exports.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

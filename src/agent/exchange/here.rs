@@ -1,5 +1,6 @@
-//! The agent loop's side of the exchange of exports between hosts. It holds the exports to publish,
-//! the exports to follow, and the labels of this host.
+//! Connects the agent's event loop to the tasks that exchange exports with other hosts. Through
+//! this module, the loop sets which exports to publish and which to watch for. It also gets the
+//! labels of this host here.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,8 +33,8 @@ pub(in crate::agent) struct Exchange {
     noop: bool,
     /// How many exports this host wants to publish.
     pub(in crate::agent) wanted: usize,
-    /// Exports that wait for their resource to start running. The value is the export's index in
-    /// the published list.
+    /// The resources that have not started to run, and whose export is delayed until they do. Each
+    /// maps to the index of its export in `tasks.publish`.
     awaited: HashMap<ResourceId, usize>,
 }
 
@@ -71,9 +72,9 @@ impl Exchange {
         }
     }
 
-    /// If the program has templates, waits up to `patience` for the labels of this host. Returns
-    /// true if the program has templates and the labels arrive in time. The caller must then apply
-    /// the labels.
+    /// Waits up to `patience` for this host's labels, which templates need. Returns false
+    /// immediately if the graph file has no templates. Returns true if the labels arrive in time.
+    /// The caller must then call [`Exchange::take_site`] to use them.
     pub(in crate::agent) async fn knows_site_within(
         &mut self,
         program: &Program,
@@ -93,8 +94,7 @@ impl Exchange {
         relabelled
     }
 
-    /// True if the host labels and the policy have been read, or if this program does not need
-    /// them.
+    /// True if the labels and the policy have been read, or if `program` does not depend on labels.
     pub(in crate::agent) fn knows_site_for(&self, program: &Program) -> bool {
         self.site.complete || !depends_on_labels(program)
     }
@@ -113,7 +113,7 @@ impl Exchange {
         self.tasks.exports.has_changed().unwrap_or(false)
     }
 
-    /// Watches the store for the exports that this program's collect rules select.
+    /// Watches the store for exports that match the collect rules of `program`.
     pub(in crate::agent) fn follow(&self, program: &Program) {
         let interest = Some(Interest::of(&program.collect, self.me.clone()));
         self.tasks.follower.interest.send_if_modified(|before| {
@@ -123,15 +123,16 @@ impl Exchange {
         });
     }
 
-    /// Publishes these exports. `had_its_turn` says whether a resource has started to run. If a
-    /// resource has not started, its export is delayed until [`Exchange::turns_came`] is called for
-    /// that resource.
+    /// Publishes the exports in `own`. An export can be tied to a local resource, and is then
+    /// published only once that resource has started to run. The callback `had_its_turn` says
+    /// whether a resource has already started. Report later starts with [`Exchange::turns_came`].
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,
         had_its_turn: impl Fn(&ResourceId) -> bool,
     ) {
-        // Equal exports with the same name count once, since they share a record.
+        // The list can contain the same export twice. The store holds it only once, so count it
+        // once.
         let names = own.iter().map(|one| (&one.channel, &one.kind, &one.name));
         self.wanted = names.collect::<BTreeSet<_>>().len();
         self.awaited.clear();
@@ -149,18 +150,19 @@ impl Exchange {
         });
     }
 
-    /// How many exports wait for their resource to start running.
+    /// How many exports are delayed until a local resource starts to run.
     pub(in crate::agent) fn awaited(&self) -> usize {
         self.awaited.len()
     }
 
-    /// Forgets the exports that wait for their resource to run. Call this before the list of
-    /// exports is replaced.
+    /// Forgets which exports are delayed until a local resource starts to run.
+    /// [`Exchange::turns_came`] then no longer publishes them. Call this before the list of exports
+    /// is replaced.
     pub(in crate::agent) fn forget_awaited(&mut self) {
         self.awaited.clear();
     }
 
-    /// Publishes the exports that waited for these resources to start running.
+    /// Takes the resources that have just started to run, and publishes their delayed exports.
     pub(in crate::agent) fn turns_came(&mut self, ids: &[ResourceId]) {
         let ready: Vec<usize> = ids.iter().filter_map(|id| self.awaited.remove(id)).collect();
         if ready.is_empty() {
@@ -176,8 +178,8 @@ impl Exchange {
         });
     }
 
-    /// How many exports are missing from the store, not counting those that wait for their resource
-    /// to run.
+    /// How many of this host's exports should be in the store by now, but are missing. An export
+    /// that is delayed until a local resource starts is not due yet.
     pub(in crate::agent) fn unpublished(&self) -> usize {
         let published = self.tasks.published.borrow().settled(self.awaited.len());
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
@@ -201,7 +203,7 @@ impl Exchange {
     }
 
     /// Whether this host has read its own exports back from the store, so that they are in `view`.
-    /// Only the topics that the host follows are checked.
+    /// Checks an export only if the host watches its channel and kind.
     pub(in crate::agent) fn hears_itself(&self, view: &ExportsView, program: &Program) -> bool {
         if self.noop {
             return true;
@@ -218,9 +220,12 @@ impl Exchange {
         expected.all(|one| there.contains(&(&one.channel, &one.kind, &one.name)))
     }
 
-    /// Whether the store has all exports of this host. If the host's own collect rules could match
-    /// an export, the host must also have read that export back. If an export cannot be published,
-    /// the agent logs the error and does not wait for that export.
+    /// Whether the store has all exports of this host.
+    ///
+    /// A host that collects its own exports must also have read them back from the store.
+    ///
+    /// Also true if publishing has failed with an error that a retry cannot fix. The agent logs
+    /// that error and does not wait.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

@@ -1,5 +1,6 @@
-//! A random ID that identifies the state directory to other hosts. A restarted agent uses the ID to
-//! recognize and keep its presence record. Standalone agents also have an ID.
+//! A random ID that identifies the state directory to other hosts. The ID is part of the record
+//! that marks this host as online. A restarted agent recognizes its own record by the ID, and keeps
+//! the record. Standalone agents also have an ID.
 
 use std::io;
 use std::path::Path;

@@ -12,9 +12,9 @@ use crate::exchange::records::keys;
 use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
-/// The longest time between two refreshes of a lease. A lease's duration counts from its last
-/// refresh, not from the moment when the host stops. Exports can therefore expire early, by at most
-/// this time.
+/// The longest time between two refreshes of a lease. etcd counts a lease's TTL from the last
+/// refresh, not from the moment when the host stops. So an export that should outlive its host by
+/// 60 minutes may expire after 59.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.
@@ -24,8 +24,10 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Refreshes the lease of each duration in `wanted`, even if the lease dates from before a
-    /// restart. Removes all other leases. Returns the time of the next refresh.
+    /// Keeps one lease alive for each TTL in `wanted`, given in seconds. All exports with the same
+    /// TTL share that lease. Reuses the leases in `there`, even those from before a restart, and
+    /// grants the missing ones. Deletes the key of every other lease. Returns the time of the next
+    /// refresh.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,
@@ -47,8 +49,8 @@ impl Leases {
                     }
                     Err(error) => return Err(error),
                 },
-                // The lease was just written, and this host's watch on the store has not reported
-                // it yet.
+                // This agent has just granted the lease and stored a key for it. The key is not in
+                // `there` yet, because the watch event has not arrived.
                 (None, Some((_, at))) if at > Instant::now() => {}
                 (None, _) => {
                     let lease = with_timeout(store.grant(ttl)).await?;

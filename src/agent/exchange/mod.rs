@@ -48,7 +48,7 @@ pub enum StoreState {
     /// removed.
     #[default]
     Syncing,
-    /// This host receives every change.
+    /// This host is connected to the store, and receives every change of the exports.
     Live,
     /// The store is unavailable or not trusted. This host keeps the last exports.
     Stale,
@@ -85,7 +85,7 @@ pub struct ExportsView {
     pub since: Option<u64>,
     /// Why the store is not trusted.
     pub doubt: Option<String>,
-    /// Whether the agent has read the store since its start.
+    /// Whether this agent process has read the store at least once.
     pub known: bool,
     /// True if an online host has not finished publishing, or if some of its data is still being
     /// fetched.
@@ -114,19 +114,23 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many exports in the store are outdated. An export stays outdated until its resource
-    /// runs.
+    /// How many exports in the store are still an older version. The new version of an export is
+    /// published only when the exported resource starts to run on this host.
     pub stays: usize,
-    /// Problems such as `XE05 …`, or the changes that `--noop` prevents.
+    /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
+    /// has prevented.
     pub messages: Vec<String>,
-    /// Whether publishing is retried, because the problem may be temporary.
+    /// Whether the last attempt to publish failed with an error that may be temporary, and will be
+    /// repeated.
     pub retrying: bool,
 }
 
 impl PublishView {
-    /// How many exports need no action now. These are the published exports and the `awaited` ones.
-    /// An awaited export is waiting for its resource to run. Such an export counts only once, even
-    /// if the store holds an older version of it.
+    /// How many exports need no action now, because they are published or deliberately delayed.
+    /// `awaited` is the number of exports that are delayed until a local resource starts.
+    ///
+    /// A delayed export can have an older version in the store. It is then part of both `exports`
+    /// and `awaited`, so `stays` is subtracted.
     pub fn settled(&self, awaited: usize) -> usize {
         (self.exports + awaited).saturating_sub(self.stays)
     }
@@ -144,14 +148,15 @@ pub struct FollowerSettings {
 /// The tasks that publish and follow exports. They stop when this value is dropped.
 #[derive(Debug)]
 pub struct ExchangeTasks {
-    /// The exports to publish. `None` until the first graph is known, so that nothing is withdrawn
-    /// too early.
+    /// The exports to publish. `None` until the first graph is known. An empty list would instead
+    /// withdraw all exports of this host.
     pub publish: watch::Sender<Option<Vec<WantedExport>>>,
     /// Settings of the follower.
     pub follower: FollowerSettings,
     /// The exports of all hosts. The receiver is notified only of real changes.
     pub exports: watch::Receiver<ExportsView>,
-    /// The convergence record to publish for this host. `None` until the agent first reports it.
+    /// The record that shows other hosts whether this host has converged. `None` until the agent
+    /// sends the first record.
     pub convergence: watch::Sender<Option<ConvergenceRecord>>,
     /// The state of this host's own exports.
     pub published: watch::Receiver<PublishView>,
@@ -162,14 +167,16 @@ pub struct ExchangeTasks {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Starts the exchange tasks. They publish the exports of `host` to `store`, and they follow the
+/// Starts the exchange tasks. They publish the exports of `host` to `store`, and they watch the
 /// exports of all hosts. With `noop`, nothing is written.
 ///
-/// `state_dir` holds the cached exports and the agent's identity. If the agent restarts within 60
-/// s, it recognizes its presence record by this identity. So the host stays listed as online.
+/// `state_dir` holds the cached exports and the agent's ID. The ID is also in the presence record,
+/// which marks the host as online and outlives the agent by up to 60 s. An agent that restarts in
+/// time finds its own ID there and keeps the record. So the host never appears offline.
 ///
-/// `granted` includes the revision at which etcd authentication was enabled. The publisher rewrites
-/// any of its records that are older than this revision.
+/// The channel `granted` delivers host labels, the policy, and the revision at which etcd
+/// authentication was enabled. Before that revision, any client could have written this host's
+/// records. So the publisher writes older records again.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The publisher may
 /// then replace the presence record of an earlier agent with the same name.
@@ -258,9 +265,9 @@ pub fn start(
 }
 
 impl ExchangeTasks {
-    /// Stops the tasks. The host's presence record and exports stay in the store until their leases
-    /// expire, so that a quick restart does not affect other hosts. With `withdraw`, the record and
-    /// the exports are removed immediately.
+    /// Stops the tasks. The store keeps listing the host as online, with its exports, until the
+    /// leases expire. So a quick restart does not affect other hosts. With `withdraw`, the leases
+    /// are revoked immediately.
     pub async fn stop(mut self, withdraw: bool) {
         self.withdraw.store(withdraw, Ordering::Release);
         self.cancel.cancel();
@@ -293,7 +300,8 @@ pub(crate) fn export_prefixes() -> [String; 4] {
     ]
 }
 
-/// Returns the live exports, given one snapshot for each of [`export_prefixes`].
+/// Builds the list of currently published exports from the contents of the store. `snapshots` must
+/// hold one snapshot for each prefix that [`export_prefixes`] returns, in the same order.
 pub(crate) fn exports_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Exports {
     let mut roster = Roster::default();
     for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {

@@ -35,14 +35,14 @@ use crate::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
 
 /// How long exports stay after their host is gone: enough for a restart or an upgrade of the agent.
 const TTL: Duration = Duration::from_secs(60);
-/// The time between two refreshes of the lease. It allows three attempts before the lease expires.
+/// The time between two refreshes of the lease: a third of [`TTL`].
 const REFRESH: Duration = Duration::from_secs(20);
 /// The pause after an error. The publisher has to poll, because no event signals that the store
 /// accepts writes again.
 const RETRY: Duration = Duration::from_secs(1);
-/// The shortest time between two records about this host's convergence.
+/// The shortest time between two writes of this host's convergence status to the store.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// If the host is busy for less than this time, its convergence record does not change.
+/// If the host is busy for less than this time, the store keeps showing it as converged.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a call to the store. A write that times out may still succeed. In that case,
 /// the follower (the task that watches the store) reports the write to the publisher.
@@ -72,8 +72,8 @@ struct PublisherState {
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
-    /// The revisions of this host's last writes. They show whether the follower (the task that
-    /// watches the store) has seen these writes.
+    /// The revisions of this host's last writes. The publisher compares them with the revisions in
+    /// [`OwnRecords`], to find out whether the watches have delivered those writes yet.
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
@@ -81,22 +81,23 @@ struct PublisherState {
     /// looked up.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
-    /// Whether the store is known to match the wanted exports: they matched at the last comparison,
-    /// and neither has changed since.
+    /// True if the store is known to hold exactly the wanted exports. A change on either side
+    /// resets the flag, so that the next step compares them again.
     clean: bool,
     /// The last convergence record that this host wrote, with its lease and the time of the write.
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
     /// The revision of the last convergence record.
     convergence_written: i64,
-    /// The deploy named in this host's last "converged" record.
+    /// The deploy that this host was running when it last reported convergence.
     converged_deploy: Option<u64>,
-    /// When exports were last written, or were last waiting to be sealed.
+    /// The last time at which the publisher wrote exports, or could not write them because the
+    /// encryption keys were not known yet.
     exported_at: Option<Instant>,
-    /// The value of `OwnRecords::losses` at the last check of the convergence record. That field
-    /// counts lost connections to the store. If the count has risen since the check, the record
-    /// must be checked again.
+    /// How many connections to the store had been lost when the convergence record was last
+    /// checked. If `OwnRecords::losses` is higher now, the record must be checked again.
     losses: u64,
-    /// When a new convergence record became pending, and when the host became busy.
+    /// The time since which a new convergence record has been waiting to be written. The next field
+    /// is the time since which the host has been busy.
     pending_since: Option<Instant>,
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
@@ -120,8 +121,8 @@ impl Publisher {
             return;
         }
         let own = Op::Delete { key: keys::convergence(&self.host) };
-        // Skip the deletion if this agent never wrote a convergence record. The store may be
-        // unreachable, and the request would delay the shutdown.
+        // Delete the convergence record only if this agent wrote one. A needless request would
+        // delay the shutdown if the store is unreachable.
         if state.last_convergence.is_some()
             && let Err(error) =
                 with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
@@ -226,7 +227,8 @@ impl Publisher {
             self.report((0, 0), vec![format!("{text}; nothing is published; {undo}")]);
             return Ok(next);
         }
-        // Wait until the existing records in all wanted topics are known.
+        // The exports to publish are compared with those in the store. So wait until this host
+        // watches its stored exports for every channel and kind that it is about to publish.
         let known = |export: &WantedExport| own.slots.contains_key(&export.slot());
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
@@ -271,8 +273,10 @@ impl Publisher {
         }
     }
 
-    /// Takes over the presence record of another agent. The other agent can then no longer write.
-    /// So the next step can replace that agent's exports, as it would after a restart.
+    /// Takes over the presence record (the key that marks this host as online) from an earlier
+    /// agent with the same host name. Exports are written only on condition that this key is
+    /// unchanged, so the earlier agent can no longer write any. A later call of `step` replaces its
+    /// exports.
     async fn inherit(
         &self,
         state: &mut PublisherState,
@@ -357,8 +361,11 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes this host's convergence record if the host's presence key is still at `revision`. The
-    /// rate of writes is limited, since a host can switch often between idle and busy.
+    /// Writes the record that says whether this host has converged. The rate of writes is limited,
+    /// since a host can switch often between idle and busy.
+    ///
+    /// `revision` is the revision of the key that marks this host as online. The write has no
+    /// effect if that key has changed, for example because another agent took over the host name.
     async fn write_convergence(
         &self,
         state: &mut PublisherState,
@@ -382,14 +389,15 @@ impl Publisher {
                     // Delay the "busy" record after a new deploy. Most deploys finish within the
                     // delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // No export has changed, so report immediately that the host is busy again.
+                    // The exports are unchanged, so the cause is local and other hosts are not
+                    // affected. Report immediately that this host is busy.
                     Some(_) if before.exports == record.exports => now,
-                    // Delay the report if an export has changed. Otherwise, all hosts would write
-                    // "busy" records at the same time. Most hosts converge again before anybody
-                    // reads these records.
+                    // A changed export can make all hosts busy at once, and most of them converge
+                    // again quickly. The delay avoids a burst of short-lived "busy" records.
                     Some(since) => since + CONVERGENCE_DELAY,
-                    // `quorate deploy` waits for this record, so write it now. But if this host has
-                    // just changed its exports, give the other hosts time to receive them first.
+                    // `quorate deploy` waits for this record, so it is normally written now. The
+                    // exception is a host that has just changed its exports: other hosts need time
+                    // to receive them first.
                     None if has_switched && record.converged => {
                         state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
                     }
@@ -405,8 +413,8 @@ impl Publisher {
         let follows = record.deploy.as_ref().is_some_and(|deploy| deploy.follows);
         let txn = Txn {
             when: vec![Compare::Revision(keys::presence(&self.host), revision)],
-            // If the host follows deploys, its record has no lease. So even while this host is
-            // offline, other hosts can see which deploy it runs.
+            // If the host gets its graph from `quorate deploy`, write the record without a lease.
+            // The record then shows which deploy the host runs, even while the host is offline.
             then: vec![Op::Put { key, value, lease: (!follows).then_some(lease) }],
         };
         let committed = with_timeout(self.store.txn(txn)).await?;
@@ -435,8 +443,9 @@ impl Publisher {
         Ok(state.refresh)
     }
 
-    /// Writes this host's presence record together with its exports. With separate writes, other
-    /// hosts could see this host come online with the outdated exports from before its restart.
+    /// Writes this host's exports, and marks the host as online in the last of those transactions.
+    /// If the host came online first, other hosts could apply its outdated exports from before the
+    /// restart.
     async fn claim(
         &self,
         state: &mut PublisherState,
@@ -463,8 +472,9 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // No earlier agent of this host is still writing, so treat the revision in the store as
-        // this agent's last write.
+        // `standing` detects a second agent with a copy of this state directory: that agent writes
+        // exports after the revision `exports_written`. Start from the current revision, because
+        // everything up to here was written by earlier agents that have stopped.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -503,7 +513,7 @@ impl Publisher {
         Ok(plan(&self.host, &own, wanted, &session))
     }
 
-    /// Refreshes the leases of exports that stay published after this host goes offline.
+    /// Refreshes the leases of exports that should outlive this host by a set time.
     async fn keep_lifetimes(
         &self,
         state: &mut PublisherState,
@@ -541,8 +551,9 @@ impl Publisher {
         self.store.leases_expire().then(|| Instant::now() + REFRESH)
     }
 
-    /// Writes the transactions of a plan, each on the condition `guard`. If `presence` is given,
-    /// the last transaction also writes this host's presence record.
+    /// Commits the transactions of a plan. Each transaction applies only if the comparison in
+    /// `guard` holds. If `presence` is given, the last transaction also writes the key that marks
+    /// this host as online.
     async fn commit(
         &self,
         state: &mut PublisherState,
@@ -567,8 +578,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // Skip the cleanup if this commit writes the presence key. `guard` requires that key to be
-        // unchanged, so any transaction after the write would fail.
+        // `garbage` holds the transactions that delete unused data, and they run last. Skip them if
+        // `presence` was given. They would fail, because `guard` checks that the presence key is
+        // unchanged, and the transaction before them writes that key.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());
@@ -592,8 +604,9 @@ impl Publisher {
         Ok(())
     }
 
-    /// Reports how many exports are in the store, and how many of them are outdated. An export
-    /// stays outdated until its resource runs.
+    /// Reports the state of this host's exports to the agent. `exports` is their number in the
+    /// store. `stays` counts those that are still an older version, because the exported resource
+    /// has not started to run on this host yet.
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
         self.update_view(PublishView { exports, stays, messages, retrying: false });
     }
@@ -633,7 +646,8 @@ impl PublisherState {
         }
     }
 
-    /// Whether this host has made writes that its watch on the store has not reported yet.
+    /// Whether `own` is outdated: this host wrote to the store, and the watch event for that write
+    /// has not arrived yet.
     fn is_ahead_of(&self, own: &OwnRecords) -> bool {
         let lags = |(slot, written): (&ExportTopic, &i64)| {
             own.slots.get(slot).is_some_and(|revision| revision < written)
