@@ -1,6 +1,6 @@
-//! Buffers the log lines from one poll of the agent's loop, and writes them with one system call.
-//! Otherwise, ten thousand changed files would cause ten thousand system calls. Other threads write
-//! their lines directly.
+//! Buffers log lines while a thread polls the agent's event loop, and then writes them with one
+//! system call. Otherwise, ten thousand changed files would cause ten thousand system calls. At all
+//! other times, a thread writes its lines directly.
 
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use std::mem;
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
-    /// The buffered lines of this thread; `None` while it writes them directly.
+    /// This thread's log buffer. While it is `None`, log lines go directly to standard error.
     static LINES: RefCell<Option<Vec<u8>>> = const { RefCell::new(None) };
 }
 

@@ -44,8 +44,9 @@ pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long an idle thread of Tokio's blocking pool lives. The process wakes up when such a thread
-/// exits. The lifetime is short, so that these wake-ups end soon after the agent has converged.
+/// How long an idle thread of Tokio's blocking pool lives. An idle thread has to wake up once in
+/// order to exit. With a short lifetime, all these threads are gone soon after convergence, and
+/// cause no later wake-ups.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -58,7 +59,7 @@ pub(crate) fn tell(text: impl std::fmt::Display) {
     drop(written);
 }
 
-/// Runs an agent until it ends, prints startup errors, and returns its exit code.
+/// Runs an agent and returns its exit code. Prints the error if the agent cannot start.
 pub fn run(settings: Settings) -> u8 {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -71,7 +72,8 @@ pub fn run(settings: Settings) -> u8 {
             return EXIT_FAILED;
         }
     };
-    // Spawn the event loop as a task, so that it often shares a thread with the tasks that wake it.
+    // Run the event loop as a task, not on the main thread. When another task wakes the loop, Tokio
+    // can then run both on the same worker thread, which saves a thread switch.
     let agent = runtime.spawn(startup::run(settings));
     let end = runtime.block_on(agent).unwrap_or_else(|failure| {
         tell(format_args!("error: the agent failed unexpectedly: {failure}\n"));

@@ -24,8 +24,9 @@ pub(super) struct SealKeys {
     pub(super) all: Option<Arc<Keys>>,
 }
 
-/// Follows this host's key until the task is cancelled. Once `seals` is true, follows the keys of
-/// all hosts.
+/// Watches public keys in the store and sends them to `known`, until the task is cancelled. At
+/// first, watches only this host's key. The channel `seals` turns true when this host has an export
+/// to encrypt. From then on, watches the keys of all hosts.
 pub(super) async fn run(
     store: Arc<dyn Store>,
     host: HostName,

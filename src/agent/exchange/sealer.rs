@@ -32,7 +32,8 @@ pub(super) struct Sealer {
     keys: watch::Receiver<SealKeys>,
     /// While this is true, the agent watches the public keys of all hosts.
     seals: watch::Sender<bool>,
-    /// The exports that were sealed last, the keys that were used, and the result.
+    /// A cache of the most recent call of `seal`: the plain exports, the public keys of their
+    /// recipients, and the sealed exports.
     last: Option<(Vec<WantedExport>, Recipients, Arc<[WantedExport]>)>,
     /// When this host's public key was last written to the store.
     written_at: Option<Instant>,
@@ -92,8 +93,8 @@ impl Sealer {
         Some(made)
     }
 
-    /// Returns the operation that publishes this host's public key, and the time of the next check.
-    /// Both are `None` if the store already has the key.
+    /// Returns two values: the operation that publishes this host's public key, and the time at
+    /// which to call again. Both are `None` if the store already has the key.
     pub(super) fn publish_key(&mut self, since: Option<i64>) -> (Option<Op>, Option<Instant>) {
         let (Some(keys), Some(key)) = (self.keys.borrow().own.clone(), &self.key) else {
             return (None, None);

@@ -1,7 +1,7 @@
-//! Follows the site data in the store: labels, decommissioned hosts, and the policy.
+//! Watches the site data in the store: labels, decommissioned hosts, and the policy.
 //!
-//! This module first reports the data once it has read all of it, from the store or from the cache
-//! file. While the store is unavailable, the module keeps the last known data.
+//! Nothing is reported until all of the data has been read, from the store or from the cache file.
+//! While the store is unavailable, the last known data stays in use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,17 +26,17 @@ use crate::store::{Change, Entry, PREFIX, Store};
 
 /// The file in the state directory that caches host labels, decommissioned hosts and the policy.
 const FILE: &str = "site.json";
-/// The pause before the next check of etcd authentication, if the last check failed.
+/// How long to wait before asking etcd again whether authentication is enabled.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
 /// The pause after the hosts or the policy have changed. It lets the agent combine several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
-/// Follows host labels, decommissioned hosts and the policy until the returned receiver is dropped.
-/// The first value comes from the cache file, if there is one.
+/// Starts a task that watches the store for the host labels, the policy, and the list of
+/// decommissioned hosts. The task ends when the returned receiver is dropped. The first value comes
+/// from the cache file, if there is one.
 ///
-/// `cluster` is used to ask etcd whether authentication is enabled. A record in the store gives the
-/// same information. The agent does not trust that record, because any client could have written
-/// it.
+/// Any client could write the record that says that etcd authentication is enabled. So the task
+/// uses `cluster` to ask etcd directly before it trusts that record.
 pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,
@@ -47,7 +47,8 @@ pub(crate) fn start(
     let mut hosts = follow(Arc::clone(store), &hosts_at);
     let mut policies = follow(Arc::clone(store), &policy_at);
     let mut asked = cluster.is_some().then(|| follow(Arc::clone(store), &users::key()));
-    // A standalone agent uses no cache file, because its store starts empty.
+    // A standalone agent keeps its store in memory, so the store is empty after a restart. A cache
+    // file would only bring back data that no longer exists.
     let file = store.leases_expire().then(|| state_dir.join(FILE));
     tokio::spawn(async move {
         let mut known = read_file(file.as_deref()).await;
@@ -103,8 +104,7 @@ pub(crate) fn start(
     granted
 }
 
-/// Reads the cached labels, decommissioned hosts and policy, so that the agent can start without
-/// the store.
+/// Reads the cache file, so that the agent can start without the store.
 async fn read_file(file: Option<&Path>) -> SiteRecords {
     let Some(file) = file else { return SiteRecords::default() };
     match tokio::fs::read(file).await {
@@ -148,15 +148,15 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
     }
 }
 
-/// Updates the etcd permissions of all hosts after changes to hosts, labels or the policy. Does
-/// nothing unless this agent may grant permissions.
+/// Starts a task that updates etcd permissions whenever the list of hosts, their labels or the
+/// policy changes. The task does nothing unless this agent may grant permissions.
 pub(crate) fn keep_permissions(requests: SiteRequests) {
     let Some(cluster) = requests.cluster.clone() else { return };
     let mut granted = requests.granted.clone();
     granted.mark_changed();
     tokio::spawn(async move {
-        // Follow the list of hosts only while authentication is enabled, since each new host causes
-        // an event on every agent that follows the list.
+        // Watching the list of hosts is costly: each new host causes an event on every watching
+        // agent. Without authentication there are no permissions to update, so skip the watch then.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {

@@ -171,7 +171,7 @@ impl Site {
         self.start_with(folder, name, noop, None)
     }
 
-    /// Starts an agent for which the cluster has just reserved the host name.
+    /// Starts an agent as if the cluster had just reserved the host name for it.
     async fn start_named(&self, folder: &str, name: &str) -> ExchangeTasks {
         let claim = NameClaim { lease: LeaseId(0), revision: self.revision().await + 1 };
         self.start_with(folder, name, false, Some(claim))
@@ -567,7 +567,8 @@ async fn convergence_record_stays_until_its_host_withdraws() {
     one.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", true)));
     two.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", false)));
     wait_for_records(&[("h1", true), ("h2", false)]).await;
-    // h2 follows deploys, so its convergence record must stay in the store while h2 is offline.
+    // h2 gets its graph from `quorate deploy`. Such a host leaves its convergence record in the
+    // store when it goes offline, so that others can still see which deploy it runs.
     let follows = DeployStatus { follows: true, ..Default::default() };
     let record = ConvergenceRecord::new(1, "e", true).with_deploy(follows);
     two.convergence.send_replace(Some(record));
@@ -973,7 +974,7 @@ fn waiting_export_counts_once() {
         (1, 0, 1, 2),
         (1, 1, 1, 1),
         (2, 1, 1, 2),
-        // The resource has run, but the store still has the older version.
+        // The resource has run, but the store still has the older version of its export.
         (1, 1, 0, 0),
     ] {
         let view = PublishView { exports, stays, ..PublishView::default() };

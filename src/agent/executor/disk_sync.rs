@@ -30,7 +30,7 @@ pub(crate) struct DiskSync {
 /// The state of [`DiskSync`], without the task.
 #[derive(Debug, Default)]
 struct Unsynced {
-    /// Directories with changes since the last sync began.
+    /// The directories that were changed after the start of the last sync.
     folders: BTreeSet<PathBuf>,
     /// Whether a sync has begun at least once.
     begun: bool,
@@ -41,10 +41,11 @@ struct Unsynced {
 }
 
 impl Unsynced {
-    /// Records the end of a run. The resource's directory needs a sync if the run changed
-    /// something. It also needs one if the run failed, since a failed run may have written data.
-    /// Until the first sync, the directory needs a sync after any run, since the previous agent may
-    /// have left unsynced data.
+    /// Records the end of a run, and marks the resource's directory as needing a sync. A failed run
+    /// counts too, because it may have written data.
+    ///
+    /// A run that changed nothing counts only before the first sync. At that point, the previous
+    /// agent may have left unsynced data in the directory.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
@@ -68,8 +69,8 @@ impl Unsynced {
         Some(std::mem::take(&mut self.folders))
     }
 
-    /// Records the result of a sync. A failure is never cleared. The kernel reports it only once,
-    /// so the next sync would succeed even though data was lost.
+    /// Records the result of a sync. A failure is permanent. The kernel reports a write error only
+    /// once, so the next sync would succeed even though data was lost.
     fn ended(&mut self, synced: Synced) {
         self.busy = false;
         self.failure = synced.err();
@@ -97,7 +98,8 @@ impl DiskSync {
         self.unsynced.is_done()
     }
 
-    /// The error of a failed sync, after which changes may be lost.
+    /// The error, if a sync has failed. Data that resources wrote may then be missing from the
+    /// disk.
     pub(crate) fn failure(&self) -> Option<&String> {
         self.unsynced.failure.as_ref()
     }
@@ -157,8 +159,8 @@ fn sync(folders: &BTreeSet<PathBuf>) -> Synced {
     Ok(())
 }
 
-/// Opens a directory. If it was removed, opens its nearest existing ancestor, so that the removal
-/// is synced too.
+/// Opens a directory for `syncfs`. If the directory was removed, opens its nearest existing
+/// ancestor, so that the removal reaches the disk too.
 fn nearest(folder: &Path) -> nix::Result<std::os::fd::OwnedFd> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let mut opened = folder.ancestors().map(|at| open(at, flags, Mode::empty()));

@@ -1,5 +1,6 @@
-//! Detects resources that another program or host keeps changing back. The agent delays the runs of
-//! these resources, and reports the conflict once.
+//! Detects conflicts: the agent repairs a resource, another program or host undoes the repair, and
+//! the cycle repeats. The agent then delays the runs of that resource, and reports the conflict
+//! once.
 //!
 //! The agent cannot tell who made a change. So it also delays a resource that keeps changing its
 //! own watched files.
@@ -11,17 +12,18 @@ use tokio::time::{Duration, Instant};
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
-/// If a resource changes something and runs again within this time, the new run counts as part of a
-/// conflict.
+/// Suppose a resource changes something, and has to run again within this time. Another program has
+/// then probably undone the change. Many such runs in a row cause a delay.
 const SOON: Duration = Duration::from_millis(200);
-/// How many runs start without a delay at the beginning of a conflict. The number is high, so that
-/// a person who deletes a file repeatedly still gets immediate repairs.
+/// How many times a resource can run in quick succession before the agent starts to delay it. The
+/// number is high, so that a person who deletes a file repeatedly still gets immediate repairs.
 const FREE: u32 = 200;
-/// First delay. It doubles with each further run.
+/// The base of the delay. Each run beyond [`FREE`] doubles it, so the first delayed run waits 200
+/// ms.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
-/// Two repairs belong to the same conflict if they are less than this time apart.
+/// Two repairs of a resource count as consecutive if the second follows within this time.
 const AGAIN: Duration = Duration::from_secs(60);
 /// Number of consecutive repairs after which the conflict is reported.
 const REPORT_AFTER: u32 = 10;
@@ -34,7 +36,7 @@ pub(crate) struct Flapping(BTreeMap<ResourceId, RecentChanges>);
 struct RecentChanges {
     /// End of the last run that changed something or failed.
     ended: Instant,
-    /// Number of runs in quick succession that changed something or failed.
+    /// How many times in quick succession the resource has changed something or failed.
     soon: u32,
     /// Number of consecutive repairs.
     back: u32,
@@ -45,8 +47,11 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// How long the resource must stay idle before `soon` is reset. The time is longer after a
-    /// repair, because the other side of the conflict may be an agent that delays its own runs too.
+    /// How long the resource must stay idle before its counter `soon` is reset.
+    ///
+    /// The time is longer if the last run undid somebody else's change. That change may come from
+    /// another agent, which delays its own runs too. A pause then does not mean that the two agents
+    /// have stopped undoing each other's work.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -57,9 +62,9 @@ impl RecentChanges {
 pub(crate) enum Ended {
     /// Nothing had to be changed.
     InVain,
-    /// Reverted a change that another program or host made.
+    /// The run undid a change that another program or host had made.
     Repaired,
-    /// Made another change, or failed.
+    /// The run failed, or it changed something and does not count as `Repaired`.
     Busy,
 }
 
@@ -83,14 +88,16 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // Keep the record of the conflict, although this run changed nothing. This run may have
-            // been triggered by the change that the previous run made.
+            // A run without changes does not prove that the resource is stable. Each repair
+            // triggers the resource's own watch, and so causes such a run. Only undo the count for
+            // this run, and keep the entry.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });
             return None;
         }
-        // Drop old entries occasionally, which keeps the cost per run constant.
+        // Drop old entries. This scans the whole map, so do it only when the size is a power of
+        // two.
         if self.0.len().is_power_of_two() {
             self.0.retain(|_, one| now - one.ended < AGAIN.max(one.memory()));
         }
@@ -110,7 +117,8 @@ impl Flapping {
         (one.back == REPORT_AFTER).then_some(REPORT_AFTER)
     }
 
-    /// Number of consecutive repairs in a reported conflict that is still going on.
+    /// How many times in a row the agent had to repair this resource. `None` if that number is
+    /// below [`REPORT_AFTER`], or if the last repair is older than [`AGAIN`].
     pub(crate) fn changed_back(&self, resource: &ResourceId, now: Instant) -> Option<u32> {
         let one = self.0.get(resource)?;
         (one.back >= REPORT_AFTER && now - one.ended < AGAIN).then_some(one.back)
@@ -122,7 +130,7 @@ impl Flapping {
     }
 }
 
-/// Delay after this number of runs in quick succession.
+/// Returns the delay for a resource that has run `soon` times in quick succession.
 fn delay_after(soon: u32) -> Duration {
     match soon.saturating_sub(FREE) {
         0 => Duration::ZERO,

@@ -7,12 +7,12 @@ use crate::engine::VertexId;
 use crate::ident::ResourceId;
 use crate::kind::Outcome;
 
-/// For each resource that failed or would be changed: its last result and the generation of its
-/// vertex.
+/// The last result of each resource that failed, or that skipped a change (as with `--noop`). The
+/// number is the vertex's generation, which changes when the resource is edited.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedResults(HashMap<ResourceId, (u64, Result<Outcome, String>)>);
 
-/// The difference between a result and the last one that was logged.
+/// How the result of a run differs from the previous result of the same resource.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ResultChange {
     /// Whether the result has to be logged.
@@ -22,9 +22,10 @@ pub(crate) struct ResultChange {
 }
 
 impl LoggedResults {
-    /// Records the result of a run. `refreshed` is true if another resource triggered the run. If a
-    /// refresh would make a change, that change is logged every time, even if the message is the
-    /// same as before.
+    /// Records the result of a run, and returns whether to log it.
+    ///
+    /// `refreshed` is true if another resource triggered the run through `notify`. With `--noop`,
+    /// each such run logs the change that it skipped, even if the message is the same as before.
     pub(crate) fn record(
         &mut self,
         vertex: &VertexId,
@@ -38,8 +39,8 @@ impl LoggedResults {
         let Some((generation, before)) = before else {
             return ResultChange { new: true, works_again: false };
         };
-        // If the resource was edited, log its pending change again. Never log the same error twice
-        // in a row.
+        // A repeated error is never logged again. A repeated "would be changed" message is logged
+        // again if the resource was edited or refreshed in the meantime.
         let same = result.is_err() || (generation == vertex.generation && !refreshed);
         ResultChange {
             new: !(same && before == *result),

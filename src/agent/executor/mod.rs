@@ -103,7 +103,8 @@ pub(super) struct RunSurroundings {
     pub(super) store: Arc<dyn Store>,
     /// Whether the graph includes everything that this host collects from other hosts.
     pub(super) is_graph_whole: bool,
-    /// Whether a directory with `purge` may treat every path that is not in the graph as unmanaged.
+    /// Whether `purge` can safely remove every file that the graph does not name. False if the
+    /// graph may lack resources that this host collected earlier.
     pub(super) is_graph_sure: bool,
 }
 
@@ -113,7 +114,7 @@ pub(super) struct EventSources {
     pub(super) paths: Option<mpsc::Receiver<WatchEvent>>,
     /// Events of watched commands.
     pub(super) commands: CommandEvents,
-    /// Changes to the store keys that resources manage.
+    /// Watch events for the etcd keys that are managed by resources.
     pub(super) keys: mpsc::Receiver<FollowEvent>,
     /// The connection to the store was lost, and no key changes have arrived since.
     pub(super) is_store_lost: bool,
@@ -144,7 +145,8 @@ struct Awaited {
 /// Events that the executor has recorded for other parts of the agent.
 #[derive(Debug, Default)]
 pub(super) struct ExecutorNews {
-    /// Removals that were carried out.
+    /// The collected resources that have been removed from this host, because no host exports them
+    /// any more.
     pub(super) removed: Vec<ResourceId>,
     /// The graph file may have changed.
     pub(super) is_graph_file_touched: bool,
@@ -154,7 +156,7 @@ pub(super) struct ExecutorNews {
     pub(super) has_sync_failed: bool,
 }
 
-/// An event on this machine, or a change to the store keys that resources manage.
+/// An event that the executor handles. It comes from this machine, or from a watch on the store.
 pub(super) enum ExecutorEvent {
     RunsEnded(Vec<RunEnd>),
     Touched(Vec<WatchEvent>),
@@ -235,7 +237,8 @@ impl Executor {
         std::mem::take(&mut self.news)
     }
 
-    /// Sets whether started runs are recorded for [`Executor::take_turns`].
+    /// Sets whether the executor records each resource that starts to run. [`Executor::take_turns`]
+    /// returns these resources.
     pub(super) fn report_turns(&mut self, wanted: bool) {
         self.awaited.reports_turns = wanted;
     }
@@ -245,7 +248,8 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Sets the resources whose removal is to be reported in [`ExecutorNews::removed`].
+    /// Takes the IDs of the resources that are being removed. Each ID appears in
+    /// [`ExecutorNews::removed`] once its removal has succeeded.
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -304,7 +308,8 @@ impl Executor {
 
     /// Replaces the running graph.
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
-        // Free the old graph last, so that the changed resources can start first.
+        // Freeing a large graph takes time. Keep the old graph until this function returns, so that
+        // the changed resources start first.
         let _old = std::mem::replace(&mut self.running.graph, graph.clone());
         let (managing, copying) = (graph.clone(), graph.clone());
         self.running.paths = PathsInGraph::new(move || managing.managed_paths())
@@ -351,8 +356,8 @@ impl Executor {
         }
         if Watches::is_source(touched.id) {
             self.watches.take_source_event(touched.id, touched.error, Instant::now());
-            // Watch the targets of symbolic links before the graph file is read, so that no change
-            // is missed.
+            // Update the watches on symlink targets first, and only then have the graph file read.
+            // In this order, no change is missed.
             self.watches.follow_links().await;
             self.news.is_graph_file_touched = true;
             return;
@@ -368,9 +373,9 @@ impl Executor {
         }
     }
 
-    /// Handles a file that another program is writing or has truncated. The resource that watches
-    /// the file is checked immediately only if it manages the file's content. A resource that only
-    /// reads the file waits until the writer has finished.
+    /// Handles the event that another program is writing a file, or has truncated it. If the
+    /// watching resource manages the file's content, the engine is notified now. A resource that
+    /// only reads the file waits until the writer has finished.
     async fn written(&mut self, watch: u64) {
         const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
         let Some(vertex) = self.watches.managing(watch).cloned() else { return };
@@ -410,8 +415,8 @@ impl Executor {
         }
     }
 
-    /// Sets the watches of these vertices in batches. No run starts until all watches are set. With
-    /// ten thousand files, setting the watches first saves 9 MiB of memory.
+    /// Sets the watches of these vertices in batches. No run starts until all watches are set. This
+    /// order was chosen for its lower memory use: it saves 9 MiB with ten thousand files.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -459,7 +464,8 @@ impl Executor {
                 return self.start_or_queue(QueuedRun { vertex, run, refresh, received }).await;
             }
             Command::Cancel { vertex, run } => {
-                // During a shutdown, a cancellation does not mean that the run timed out.
+                // The engine cancels a run for two reasons: the run has timed out, or the agent is
+                // stopping. Record a timeout only in the first case.
                 let limit = self.engine.vertex(&vertex).and_then(|one| one.meta.timeout);
                 let late = limit.filter(|_| !self.engine_says.is_ending);
                 self.runs.late.extend(late.map(|limit| (run, limit)));
@@ -475,9 +481,11 @@ impl Executor {
         None
     }
 
-    /// Starts a run, using the values that the resource receives from other resources. These values
-    /// can change the resource's watch. Returns an event for the engine if the values are invalid,
-    /// or if the changed watch fails or recovers.
+    /// Starts a run, after filling in the values that the resource receives through `recv`. If
+    /// these values are invalid, returns an event that reports the run as failed.
+    ///
+    /// The values can also change what the resource watches, and the watch is then replaced. If the
+    /// old or the new watch has an error, returns an event with the state of the new watch.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
@@ -497,8 +505,9 @@ impl Executor {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // Notify the engine only if the old or the new watch has an error. The run itself sees
-            // any change that happened while the watch was being replaced.
+            // Notify the engine only if the old or the new watch has an error. A change may have
+            // been missed between the two watches, but that needs no event. The run that starts
+            // below will see the change.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }

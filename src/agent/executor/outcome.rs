@@ -26,8 +26,9 @@ const STEP_VERBS: [&str; 11] = [
     "written",
 ];
 
-/// Describes a change that was skipped, for example because of `--noop`. `what` is a list of steps,
-/// or the reason why the resource cannot be checked yet.
+/// Builds the log text for a run that skipped its change, for example because of `--noop`. The
+/// parameter `what` usually lists steps: `content written` becomes `content would be written`. It
+/// can also explain why the resource cannot be checked yet, and is then kept as it is.
 fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {
@@ -37,7 +38,7 @@ fn planned(what: &str) -> String {
     }
 }
 
-/// Turns `content written` into `content would be written`. `None` if the text is not a step.
+/// Turns `content written` into `content would be written`. `None` if the text has no known verb.
 fn planned_step(step: &str) -> Option<String> {
     if let Some((subject, value)) = step.rsplit_once(" set to ") {
         return Some(format!("{subject} would be set to {value}"));
@@ -84,14 +85,15 @@ impl Executor {
         tracing::warn!("{id} had to be corrected {times} times in a row: {rival}");
     }
 
-    /// Returns a hint about what probably keeps changing the resource's object. There is no hint if
-    /// the desired state also depends on other input, such as values from `recv`.
+    /// Returns a hint for the user about who keeps changing the file or key that this resource
+    /// manages. Returns `None` if the resource has changing input, such as values from `recv` or a
+    /// `source` file. That input alone could explain the repeated changes.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)
     }
 
-    /// Logs why a resource cannot send a value that another resource waits for.
+    /// Logs a warning if the resource `id` cannot send a value that another resource needs.
     fn note_withheld(&mut self, id: &ResourceId, sent: &Fields, withheld: Withheld) {
         let reasons = withheld.clone();
         if !self.received.record_sent(id, sent, withheld) {
@@ -129,7 +131,8 @@ impl Executor {
         self.feed(Event::Finished { vertex, run, result, sent }).await;
     }
 
-    /// Reports a completed removal if another part of the agent waits for it.
+    /// If this run has removed a resource that is no longer exported, adds the resource to
+    /// `news.removed`.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();

@@ -18,7 +18,8 @@ const FILE: &str = "refreshes.json";
 /// resource to refresh.
 type Line = [String; 4];
 
-/// Reads the refreshes that were saved at the last stop, and deletes their file.
+/// Reads the list of pending refreshes that the agent saved when it last stopped. Then deletes the
+/// file.
 pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
     let path = state_dir.join(FILE);
     let Ok(bytes) = std::fs::read(&path) else { return Vec::new() };
@@ -39,7 +40,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
 }
 
 impl Executor {
-    /// Writes the refreshes that are still pending.
+    /// Saves the list of pending refreshes in the state directory.
     pub(in crate::agent) async fn keep_refreshes(&self, noop: bool) {
         let pending = self.engine.unhandled_refreshes();
         if pending.is_empty() || noop {

@@ -23,12 +23,12 @@ pub(crate) struct ReceivedValues {
     withheld: HashMap<ResourceId, Withheld>,
 }
 
-/// The resource for a run.
+/// A resource that is ready to run, with the values from `recv` filled in.
 pub(crate) struct ResourceForRun {
-    /// The resource, or why the kind rejects the received values.
+    /// The resource, or an error if a value from `recv` is invalid for its field.
     pub(crate) result: Result<Arc<dyn Resource>, String>,
-    /// Whether the resource watches something else because of the received values. If so, the
-    /// watches must be set again.
+    /// True if the resource now needs different watches than in its previous run, for example
+    /// because it received a new path. The caller must then replace the watches.
     pub(crate) rearm: bool,
 }
 
@@ -50,9 +50,9 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // Find the resource's current watches, to compare them with the new ones. If the kind
-        // rejected the previously received values, the current watches are unknown, so the watches
-        // will be set again.
+        // Find out what the resource has watched so far, to detect a change below. If the previous
+        // values were invalid, there is no resource to ask. `watched` is then `None`, which counts
+        // as a change.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();
@@ -64,8 +64,9 @@ impl ReceivedValues {
         found
     }
 
-    /// Records which values a run sent, and which it could not send. Returns true if sending a
-    /// value has just started to fail, or now fails for a different reason.
+    /// Records the values that the resource `from` has sent, and the values that it could not send.
+    /// Returns true if sending a value has just started to fail, or now fails for a different
+    /// reason.
     pub(crate) fn record_sent(
         &mut self,
         from: &ResourceId,
@@ -91,8 +92,8 @@ impl ReceivedValues {
         self.withheld.remove(&id.resource);
     }
 
-    /// Returns a placeholder resource that reports which value is missing. `None` if every field
-    /// has a value.
+    /// Checks whether a field is still waiting for its value from `recv`. If so, returns a stand-in
+    /// to run instead of the real resource. The stand-in only reports the missing value.
     fn waiting(&self, vertex: &Vertex, received: &Fields) -> Option<Arc<dyn Resource>> {
         let lacks = |field| !received.contains_key(field) && !vertex.fields.contains_key(field);
         let (field, one) = vertex.receives.iter().find(|(field, _)| lacks(field.as_str()))?;

@@ -1,6 +1,6 @@
-//! The queue of blocking runs that wait for a thread.
+//! A queue for resources that need a thread to run, because they make blocking calls.
 //!
-//! The context of a run is created only when the run leaves this queue. Otherwise, ten thousand
+//! The `Context` of a run is created only when the run leaves this queue. Otherwise, ten thousand
 //! waiting runs would need memory for ten thousand contexts.
 
 use std::collections::VecDeque;
@@ -11,8 +11,8 @@ use crate::engine::{self, Event, RunId, VertexId};
 use crate::kind::Outcome;
 use crate::spec::Fields;
 
-/// How many runs are handed to the threads in advance. These runs keep all threads busy until the
-/// agent's main loop hands over more.
+/// The maximum number of runs that are submitted to the thread pool at a time. It is enough to keep
+/// all threads busy until the event loop submits the next ones.
 pub(crate) const READY: usize = 256;
 
 /// A run that the engine has requested.
@@ -75,7 +75,8 @@ impl Executor {
         }
     }
 
-    /// Cancels a run. Returns its result if it had not begun.
+    /// Cancels a run. If the run was still in the queue, returns the `Event::Finished` that the
+    /// engine expects for it.
     pub(super) fn cancel(&mut self, run: RunId) -> Option<Event> {
         match self.runs.queue.take(run) {
             Some(waiting) => Some(self.never_began(waiting)),
@@ -98,9 +99,9 @@ impl Executor {
     }
 }
 
-/// The result of a run that never began, and whether to log it as a failure. The run counts as
-/// failed if it timed out. It does not count as failed if the agent is stopping or the resource
-/// left the graph.
+/// The result of a run that was cancelled in the queue, and whether to log that result. Time in the
+/// queue counts towards the timeout, so such a run can time out. A timeout is logged. Nothing is
+/// logged if the agent is stopping or the resource left the graph.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {
     match late {
         Some(limit) => (Err(engine::timeout_message(limit)), true),

@@ -1,4 +1,5 @@
-//! Runs resources. Blocking runs share a few threads. Every async run has its own task.
+//! Executes resources. Those that make blocking calls share a small thread pool. Each async
+//! resource runs in its own task.
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
@@ -47,14 +48,14 @@ pub(crate) struct Runs {
     tasks: JoinSet<RunEnd>,
     /// The threads for blocking runs.
     pool: Pool<RunEnd, OpenDirectories>,
-    /// Runs that wait for a thread.
+    /// The runs that have not been submitted to the pool yet, because it is full.
     pub(super) queue: RunQueue,
-    /// The timeout of each run that was cancelled for taking too long.
+    /// The runs that were cancelled for taking too long, each with the time limit that it exceeded.
     pub(super) late: HashMap<RunId, Duration>,
-    /// How many blocking runs the pool has not returned yet.
+    /// The number of runs that were submitted to the pool and whose results are still outstanding.
     ready: usize,
     tokens: BTreeMap<RunId, CancellationToken>,
-    /// Resources that another program or host keeps changing back.
+    /// Tracks the resources whose changes are repeatedly undone by another program or host.
     pub(in crate::agent) flapping: Flapping,
 }
 
@@ -73,15 +74,17 @@ impl Runs {
         }
     }
 
-    /// Registers the agent's loop with the pool. A pool thread that has finished some runs can then
-    /// poll the loop.
+    /// Gives the pool a handle to the agent's event loop, which is a future. After a run, a pool
+    /// thread polls that future directly, so no other thread has to wake up to handle the result.
     pub(crate) fn set_loop(&self, turn: Weak<dyn LoopPoll>) {
         self.pool.set_loop(turn);
     }
 
-    /// Starts a run. `timeout` is the run's time limit. If the resource is flapping, the run is
-    /// delayed by at most a quarter of that limit. The cancellation token in `context` is replaced
-    /// by one that [`Runs::cancel`] triggers.
+    /// Starts a run. The cancellation token in `context` is replaced by one that [`Runs::cancel`]
+    /// triggers.
+    ///
+    /// A resource that keeps changing in quick succession starts after a delay. The delay counts
+    /// towards `timeout`, so it is capped at a quarter of that time.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,
@@ -139,7 +142,7 @@ impl Runs {
         self.tasks.spawn(task.instrument(span));
     }
 
-    /// How many blocking runs have a thread or wait in the pool.
+    /// The number of runs that were submitted to the pool and whose results are still outstanding.
     pub(crate) fn ready(&self) -> usize {
         self.ready
     }
@@ -229,8 +232,9 @@ fn finish(
     RunEnd { vertex, run, resource, result, sent, withheld, refreshed, took, span }
 }
 
-/// The tracing span of a run. Its level is ERROR, so that its fields are attached to the run's log
-/// lines at every log level. The text log format hides the span by filtering on its target.
+/// Creates the tracing span of a run. A log filter disables spans below its level, and their fields
+/// are then missing from log lines. So this span has the level ERROR, which passes every level
+/// filter. The plain-text log recognizes the span by `RUN_TARGET` and hides it.
 fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     tracing::error_span!(
         target: crate::agent::RUN_TARGET,
@@ -241,7 +245,7 @@ fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     )
 }
 
-/// Limits the delay before a run to a quarter of its timeout.
+/// Caps `delay` at a quarter of `timeout`.
 fn limit_delay(delay: Duration, timeout: Option<Duration>) -> Duration {
     timeout.map_or(delay, |timeout| delay.min(timeout / 4))
 }

@@ -1,4 +1,4 @@
-//! The graph file: holds the active program, and reloads it when the file changes.
+//! Holds the parsed graph file of a running agent, and reloads the file when it changes.
 //!
 //! A separate thread reads the file, so that a large file does not block the event loop.
 
@@ -28,15 +28,16 @@ pub(super) struct GraphFile {
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// Set only if the newest version of the file does not compile. Holds the digest of the exports
-    /// that the failed compilation used.
+    /// A file is compiled together with the exports of other hosts. If the newest version failed to
+    /// compile, this is the digest of the exports at that time. The agent tries the file again when
+    /// the digest changes.
     pub(super) refused_with: Option<String>,
     /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,
-    /// The current read is a retry of a rejected file.
+    /// Whether the agent is reading a rejected file again, to see if it compiles now.
     retries: bool,
-    /// The deploy that was rejected last. It is kept because it may compile once the exports
-    /// change.
+    /// The deploy that was rejected last. The cause may have been an export of another host, so the
+    /// agent tries this deploy again when the exports change.
     pub(super) candidate: Option<ParsedFile>,
 }
 
@@ -88,7 +89,7 @@ impl PendingRead {
         }
     }
 
-    /// Returns the next step, once the result of a read has been handled.
+    /// Decides what to do next. Call this after handling the result of a read.
     fn ended(&mut self) -> AfterRead {
         if std::mem::take(&mut self.again) {
             return AfterRead::ReadAgain;
@@ -136,7 +137,7 @@ impl GraphFile {
         self.read.next().await
     }
 
-    /// Reads the file, since it may have changed.
+    /// Starts to read the file again. Call this when the file may have changed.
     pub(super) fn read_again(&mut self) {
         let Input::Yaml(path) = &self.input else {
             if let Some(candidate) = self.candidate.clone() {
@@ -152,8 +153,8 @@ impl GraphFile {
         self.read.begin(move || read::load_again(&path, rules.as_deref(), &before));
     }
 
-    /// Makes the agent retry failed resources once the current read has ended. Returns false if no
-    /// read is running.
+    /// If the graph file is being read, schedules another attempt for all failed resources after
+    /// the reading ends. Otherwise, does nothing and returns false.
     pub(super) fn revives_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive
@@ -222,8 +223,8 @@ impl GraphFile {
         self.error = Some(refused.summary);
     }
 
-    /// Retries a rejected graph file if the exports have changed since the rejection. `exports` is
-    /// their current digest.
+    /// Tries a rejected graph file again if the exports have changed, since an export may have
+    /// caused the rejection. `exports` is their current digest.
     pub(super) fn retry_with(&mut self, exports: &str) {
         let news = self.refused_with.as_ref().is_some_and(|with| with != exports);
         if self.is_reverted && news {
@@ -240,7 +241,8 @@ impl GraphFile {
         }
     }
 
-    /// Forgets a rejected deploy, and discards any retry of it that is under way.
+    /// Forgets a rejected deploy. If the agent is trying that deploy again, the result is
+    /// discarded.
     pub(super) fn forget_rejected(&mut self) {
         (self.candidate, self.refused_with) = (None, None);
         (self.is_reverted, self.retries) = (false, false);

@@ -11,15 +11,16 @@ use crate::graph::{PathOf, Program};
 use crate::yaml::{self, Part, Piece, Seams};
 
 /// The size of the pieces into which the text is split. Larger pieces cost memory, since a parsed
-/// piece is ten times as large as its text. With smaller pieces, the overhead exceeds the time
-/// saved.
+/// piece is ten times as large as its text. With smaller pieces, the overhead exceeds the time that
+/// parallel parsing saves.
 const PIECE_BYTES: usize = 16 << 10;
 
 /// The maximum number of threads.
 const THREADS_MAX: usize = 8;
 
-/// Parses the text in pieces, without the positions of fields. Returns `None` if the text is short,
-/// or if one of its pieces cannot be parsed alone. The text must then be parsed as a whole.
+/// Splits the text into pieces and parses them in parallel. The result does not record where each
+/// field is in the text. Returns `None` if the text is short, or if a piece cannot be parsed alone.
+/// The text must then be parsed as a whole.
 pub(crate) fn read(text: &str, path_of: PathOf<'_>) -> Option<(Program, Seams)> {
     let processors = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
     let pieces = yaml::cut(text, PIECE_BYTES)?;

@@ -1,6 +1,6 @@
 //! Reads and parses the graph file. A file with an error is rejected as a whole.
 //!
-//! Files beyond the size limit are rejected. So are named pipes and devices, since reading them
+//! Files beyond the size limit are rejected. FIFOs and devices are rejected too, since reading them
 //! could block the agent for ever. Streams that the user passes explicitly, such as standard input,
 //! are allowed.
 
@@ -44,8 +44,9 @@ impl ParsedFile {
         ParsedFile { text, program: Arc::new(program), seams, deploy: None }
     }
 
-    /// Frees the data that is only needed to reload the file quickly. Without this data, a reload
-    /// parses the whole file. But reloads are rare if the agent does not watch its file.
+    /// Frees the data that is only needed to reload the file quickly. The next reload then has to
+    /// parse the whole file. Call this if reloads are rare, for example because the agent does not
+    /// watch the file.
     pub(crate) fn forget_text(&mut self) {
         (self.text, self.seams) = (String::new(), Seams::default());
     }
@@ -162,7 +163,7 @@ pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
 /// The rule's name, if the program already has a rule with this name.
 fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<String> {
     let name = |rule: &CollectRule| match rule {
-        // The ID of a rule without a name is only its position in the file.
+        // An unnamed rule has an ID like `collect[0]`. Equal IDs of that form are no conflict.
         CollectRule::Full(rule) if !rule.id.starts_with("collect[") => Some(rule.id.to_string()),
         _ => None,
     };
@@ -267,8 +268,8 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
     Ok(format!("{}/{relative}", folder.trim_end_matches('/')))
 }
 
-/// Parses a program for a CLI command, and returns all its mistakes. Input files with relative
-/// paths must exist.
+/// Parses the text of a graph file, and returns all errors and warnings. CLI commands use this to
+/// validate a file. If a resource names an input file by a relative path, that file must exist.
 pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     let (program, findings) = check_with(text, &|relative: &str| {
         let place = beside(path, relative)?;
@@ -280,8 +281,9 @@ pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic
     (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)
 }
 
-/// Like [`check`], but `path_of` resolves the input files. If the only mistakes are missing input
-/// files, the program is returned too, so that the caller can check it further.
+/// Like [`check`], but `path_of` resolves the relative paths that resources name. If the only
+/// errors are missing files, the `Program` is still returned, so that the caller can check it
+/// further.
 pub(crate) fn check_with(text: &str, path_of: PathOf<'_>) -> (Option<Program>, Vec<Diagnostic>) {
     let (mut program, mut findings) = yaml::parse(text);
     let resources = program.iter_mut().flat_map(|one| &mut one.resources);
@@ -314,8 +316,11 @@ fn read_stream(path: &Path) -> Result<String, String> {
     text(path, bytes)
 }
 
-/// Reads a graph file. The error is a sentence that begins with the file's name. The function reads
-/// no more than the size limit. It waits for a writer only if the path is a stream.
+/// Reads a graph file, up to the size limit. The error is a sentence that begins with the file's
+/// name.
+///
+/// A stream such as standard input (see [`is_stream`]) is read to its end, which can block. Any
+/// other pipe is rejected without blocking.
 pub fn read(path: &Path) -> Result<String, String> {
     if is_stream(path) {
         return read_stream(path);

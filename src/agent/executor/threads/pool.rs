@@ -1,9 +1,9 @@
-//! Threads for blocking runs. The pool uses one thread for each processor. It adds more threads
-//! only while the existing ones hang.
+//! A thread pool for resources that make blocking calls. The pool uses one thread for each
+//! processor. It adds more threads only while the existing ones hang.
 //!
-//! When a thread has results to report, it polls the agent's loop itself. During that poll, the
-//! loop often submits the next run. The same thread takes this run, so no other thread has to wake
-//! up.
+//! The agent's event loop is a future that any thread can poll. A pool thread delivers its results
+//! by polling that future directly. During the poll, the event loop takes the results and often
+//! submits the next job. The same thread then runs that job, so no other thread has to wake up.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -24,12 +24,12 @@ const THREADS_MAX: usize = 16;
 /// If jobs are waiting and no job finishes within this time, the pool starts another thread.
 const STUCK: Duration = Duration::from_millis(100);
 
-/// While more jobs are waiting, results are reported in batches of this size. Reporting a batch
-/// costs about as much as running one job.
+/// While more jobs are waiting, results are reported in batches of this size. One report costs
+/// about as much as one job, so reporting each result separately would double the cost.
 const REPORT_BATCH: usize = 16;
 
-/// How long results may be held back to fill a batch. The time counts from the start of the oldest
-/// job whose result has not been reported.
+/// How long results may be held back to fill a batch. This is measured from the moment when the
+/// first job of the batch began.
 const REPORT_DELAY: Duration = Duration::from_millis(4);
 
 /// A job with the result `T`. It uses the thread's cache `S`.
@@ -53,13 +53,13 @@ struct Shared<T, S: 'static> {
     wake: Condvar,
     /// Notifies the caller of [`Pool::finished`].
     finished: Notify,
-    /// The agent's loop. A thread with results polls this loop itself, to avoid waking another
-    /// thread.
+    /// The future of the agent's event loop. A pool thread polls it to deliver results, so that no
+    /// other thread has to wake up.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
-    /// Creates a cache. A job may use a cache only if the cache was created after the job was
-    /// submitted. A thread drops its cache before it reports results.
+    /// Creates the cache of a thread, for data such as an open directory. [`Pool::new`] explains
+    /// which jobs share a cache. A thread drops its cache before it reports results.
     new_cache: Box<dyn Fn() -> S + Send + Sync>,
-    /// How many threads work at a time if none of them hangs.
+    /// The normal limit on the number of working threads. The pool exceeds it only while jobs hang.
     usual: usize,
 }
 
@@ -70,16 +70,17 @@ struct State<T, S> {
     /// The number of the newest job.
     newest: u64,
     done: Vec<T>,
-    /// When the first job with an unreported result began.
+    /// The start time of the first job in `done`.
     first_began: Option<Instant>,
     threads: usize,
     /// How many threads are running a job.
     working: usize,
     /// How many threads are reporting results. They look for a job afterwards.
     reporting: usize,
-    /// How many threads are sleeping until they are woken, or have just been started.
+    /// How many threads are available for a job. This counts sleeping threads, and new threads that
+    /// have not begun to work.
     idle: usize,
-    /// Whether a waiting thread is monitoring the working threads for hangs.
+    /// Whether a spare thread is checking for jobs that hang.
     supervised: bool,
     /// How many jobs have ended.
     ended: u64,
@@ -87,9 +88,11 @@ struct State<T, S> {
 }
 
 impl<T: Send + 'static, S> Pool<T, S> {
-    /// Creates a pool. Threads start when jobs arrive. `new_cache` creates a per-thread cache that
-    /// consecutive jobs share. To avoid stale data, a job only gets a cache that was created after
-    /// the job was submitted.
+    /// Creates a pool. Threads start when jobs arrive.
+    ///
+    /// `new_cache` creates a per-thread cache, for data such as an open directory. All jobs that
+    /// were already submitted at that moment can share the cache. A job that is submitted later
+    /// gets a new cache, because the cached data could be older than the event that caused the job.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {
@@ -116,7 +119,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
         Pool { shared: Arc::new(shared) }
     }
 
-    /// Lets the threads poll the loop that calls [`Pool::finished`].
+    /// Registers the future of the event loop, which awaits [`Pool::finished`]. From now on, a pool
+    /// thread delivers results by polling that future directly.
     pub(crate) fn set_loop(&self, agent_loop: Weak<dyn LoopPoll>) {
         // There is only one loop, so this is set once.
         self.shared.agent_loop.set(agent_loop).ok();
@@ -145,7 +149,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Waits for results, and takes all that are available.
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
-        // Check for results first. A thread sends no notification if it polls the loop itself.
+        // Check for results before waiting for a notification. A pool thread usually delivers
+        // results by polling this future directly, and then sends no notification.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -159,8 +164,11 @@ impl<T: Send + 'static, S> Pool<T, S> {
         .await
     }
 
-    /// Takes a cancelled job out of the queue and runs it on this thread. This way, the job does
-    /// not wait behind hanging jobs. Does nothing if the job has started.
+    /// Takes a job out of the queue and runs it on the calling thread. Does nothing if the job has
+    /// started.
+    ///
+    /// This is for cancelled jobs, which only have to return a "cancelled" result. That result
+    /// should not have to wait behind jobs that hang.
     pub(crate) fn run_now(&self, number: u64) {
         let mut state = self.shared.lock();
         let Ok(at) = state.waiting.binary_search_by_key(&number, |(number, _)| *number) else {
@@ -174,7 +182,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
         self.shared.finished.notify_one();
     }
 
-    /// Lets other threads take the waiting jobs, since the thread that polls the loop will be busy.
+    /// Wakes or starts another thread for the waiting jobs. Call this before the event loop does
+    /// lengthy work. The event loop may be running on the pool thread that was expected to take
+    /// those jobs.
     pub(crate) fn hand_over(&self) {
         let mut state = self.shared.lock();
         if !state.waiting.is_empty() {
@@ -229,8 +239,9 @@ impl<T, S> Shared<T, S> {
 }
 
 impl<T: Send + 'static, S> Shared<T, S> {
-    /// Adds a thread for the waiting jobs. Does nothing if at least `usual` threads are busy and
-    /// are already being monitored for hangs.
+    /// Wakes or starts a thread for the waiting jobs, if that is useful. Below the limit
+    /// `self.usual`, the thread takes a job. At the limit, one spare thread is needed to check for
+    /// jobs that hang.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -265,15 +276,17 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // The thread's cache, and the number of the newest job that may use it.
+        // The thread's cache, and the number of the newest job when the cache was created. For any
+        // later job, the cached data could be stale.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report the earlier results now, since the next job may take long. No other thread
-                // would report them, because threads check for hangs only while jobs are waiting.
+                // Report the finished results before starting this job, which may take long. If a
+                // job hangs, a spare thread normally reports them. But a spare thread does that
+                // only while jobs are waiting, and the queue is now empty.
                 cache = None;
                 state = self.report(state);
             }
@@ -303,7 +316,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
         state.threads -= 1;
     }
 
-    /// Reports results: polls the loop on this thread, unless another thread is already polling it.
+    /// Delivers the finished results by polling the agent's event loop on this thread. The event
+    /// loop awaits [`Pool::finished`], which takes the results. If another thread is polling the
+    /// event loop, that thread polls once more instead.
     fn report<'a>(&'a self, mut state: Locked<'a, T, S>) -> Locked<'a, T, S> {
         let Some(agent_loop) = self.agent_loop.get().and_then(Weak::upgrade) else {
             self.finished.notify_one();
@@ -318,8 +333,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
         state
     }
 
-    /// Waits for the next job of this thread. Drops the cache before it waits. Returns `None` when
-    /// the pool is closed.
+    /// Waits for the next job of this thread. Clears `cache` if the thread has to wait. Returns
+    /// `None` when the pool is closed.
     fn next<'a>(
         self: &'a Arc<Self>,
         mut state: Locked<'a, T, S>,
@@ -332,7 +347,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !state.waiting.is_empty() && state.busy() < self.usual {
                 let job = state.waiting.pop_front();
                 if state.waiting.is_empty() {
-                    // Release the spare capacity, since the queue is rarely long.
+                    // A long queue is rare, so do not keep the memory for one.
                     state.waiting.shrink_to(REPORT_BATCH);
                 }
                 return (state, job);
@@ -353,8 +368,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !limit.timed_out() || state.ended != before || state.waiting.is_empty() {
                 continue;
             }
-            // The working threads are hanging, so this thread reports the results of their earlier
-            // jobs.
+            // No job has ended within `STUCK`, so the other threads are probably hanging. They may
+            // have held back earlier results to fill a batch. Report those results now.
             if state.first_began.is_some() {
                 state = self.report(state);
             }

@@ -1,8 +1,8 @@
-//! Lets any thread poll the agent's loop.
+//! Lets any thread poll the future of the agent's event loop.
 //!
-//! A thread that has finished a run polls the loop itself, so the next run can start without waking
-//! another thread. If a second thread requests a poll meanwhile, it sets a flag instead of waiting.
-//! The first thread then polls once more.
+//! A thread that has finished a run polls that future directly. The next run can then start without
+//! waking another thread. If a second thread requests a poll meanwhile, it sets a flag instead of
+//! waiting. The first thread then polls once more.
 
 use std::any::Any;
 use std::future::Future;
@@ -17,11 +17,11 @@ use tokio::runtime::Handle;
 
 use crate::agent::log_buffer::BufferedLines;
 
-/// A future that any thread can poll. When a thread has produced a result for the future, the
-/// thread polls the future itself.
+/// A future that any thread can poll. A thread that has a result for the future calls `poll_now`,
+/// instead of waking the task that owns the future.
 pub(crate) trait LoopPoll: Send + Sync {
     /// Polls the future. If another thread is polling it, asks that thread to poll once more.
-    /// Returns quickly, since the future must not block.
+    /// Callers expect a quick return, so the future must not block.
     fn poll_now(&self);
 }
 
