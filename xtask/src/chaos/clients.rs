@@ -132,8 +132,9 @@ impl Store {
         Ok((value, modified))
     }
 
-    /// Reads the final data from the first node that answers. Returns the ID and sequence number in
-    /// each writer's key, and the value of the counter.
+    /// Reads what the test clients have left in the store, from the first node that answers.
+    /// Returns a (writer ID, sequence number) pair for each written key. Also returns the value of
+    /// the counter that the clients increment.
     pub(super) fn kept(&self) -> anyhow::Result<(BTreeSet<(u8, u64)>, u64)> {
         let mut answer = Err(anyhow::anyhow!("there are no nodes"));
         for node in 0..self.nodes.len() {

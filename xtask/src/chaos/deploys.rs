@@ -20,9 +20,10 @@ pub(super) struct Attempt {
     pub(super) on: Option<u8>,
 }
 
-/// Creates the directory of a deploy. Its graph exports a small file that contains `text`. The
-/// graph also concatenates two deployed files into a marker file. The marker shows whether both
-/// files reached the host.
+/// Creates a directory to deploy. It contains a graph and two files that each hold `number`.
+///
+/// A host that applies the graph exports a note with `text`. The host also concatenates the two
+/// files into `/tmp/deploys/<number>`. The result shows whether both files reached the host.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(
@@ -42,7 +43,8 @@ pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     Ok(folder)
 }
 
-/// Finds incomplete or misdirected deploys on a node. `printed` is the output of [`READ`] there.
+/// Reports the deploys that a node applied only in part, or should not have applied at all. The
+/// parameter `printed` is what the shell command [`READ`] printed on that node.
 pub(super) fn wrong(node: u8, printed: &str, attempts: &[Attempt]) -> Vec<String> {
     let lines = printed.lines().filter_map(|line| {
         let (name, text) = line.split_once("/tmp/deploys/")?.1.split_once(':')?;

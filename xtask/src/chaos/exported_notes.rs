@@ -30,8 +30,8 @@ collect:
     )
 }
 
-/// The text that nodes export while the fault schedule with this seed is tested. `when` says
-/// whether they export it before or after the faults.
+/// The text of the note that each node exports. It is unique to a schedule's seed and to a phase of
+/// the test. The parameter `when` names the phase: "before" or "after" the faults.
 pub(super) fn text(when: &str, seed: u64) -> String {
     format!("note {when} seed {seed}.")
 }

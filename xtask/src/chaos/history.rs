@@ -65,16 +65,17 @@ impl Op {
 pub(super) struct Verdict {
     /// Acknowledged writes that are missing in the store, as `writer/number`.
     pub(super) lost: Vec<String>,
-    /// Numbers that were written to the counter more than once, or that are above its final value.
+    /// Counter values that reveal a repeated or lost increment. Either two acknowledged increments
+    /// wrote this value, or the counter ended below this value.
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
-    /// Number of different cluster IDs in the responses, minus one. Any value above 0 is a failure.
+    /// Number of extra cluster IDs in the responses. It must be 0: all responses must have one ID.
     pub(super) clusters: usize,
     /// Terms with more than one leader.
     pub(super) split: Vec<u64>,
-    /// Kinds of events that are missing from the history. Without these events, some checks would
-    /// pass trivially.
+    /// Kinds of events that are missing from the history. A missing kind is a failure, because the
+    /// checks for that kind had nothing to examine.
     pub(super) unseen: Vec<&'static str>,
 }
 
@@ -98,9 +99,11 @@ impl Verdict {
 /// The elected leaders by term.
 pub(super) type Elections = BTreeMap<u64, BTreeSet<String>>;
 
-/// Checks the recorded requests. `kept` and `counter` are the final contents of the store. `kept`
-/// holds the writer ID and sequence number of each key. `elections` come from the logs of the
-/// members.
+/// Checks the recorded requests against each other and against the final state of the store.
+///
+/// - `kept`: the keys in the store at the end, as (writer ID, sequence number).
+/// - `counter`: the final value of the counter.
+/// - `elections`: the leaders of each term, according to the members' logs.
 pub(super) fn judge(
     ops: &[Op],
     kept: &BTreeSet<(u8, u64)>,
@@ -205,7 +208,7 @@ mod tests {
         format!("{{\"level\":\"info\",\"msg\":\"{text}\"}}\n")
     }
 
-    /// Checks a history with one election.
+    /// Adds one election to a history, and checks the history.
     fn judged(ops: &[Op], kept: &BTreeSet<(u8, u64)>, counter: u64) -> Verdict {
         judge(ops, kept, counter, &elections(&elected("a1", 2)))
     }

@@ -54,11 +54,12 @@ const REPAIR: &str = "45s";
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
-/// How long to retry adding or pausing a node. A new node needs a join token, and a node that has
-/// just restarted cannot create tokens yet. Pausing can fail on a busy machine while the node is
-/// starting many processes.
+/// Time limit for the retries of two commands that can fail briefly:
+///
+/// - Adding a node needs a join token from an existing node, which may have only just restarted.
+/// - Pausing a node can fail on a busy machine while the node is starting many processes.
 const TOKEN: Duration = Duration::from_secs(10);
-/// The exit code of a command whose fault has no effect on this machine.
+/// `cargo xtask cluster` exits with this code if it cannot inject a fault on this machine.
 const NO_EFFECT: i32 = Exit::NO_EFFECT as i32;
 /// The desired size of the clusters.
 const VOTERS: &str = "3";
@@ -244,7 +245,7 @@ fn one(row: Row, args: &Args, folder: &Path, file: &Path) -> anyhow::Result<()> 
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(play(&name, seed, &events, args));
-    // An interrupted schedule has no results.
+    // If a signal has interrupted the run, block here, so that no result is recorded.
     lab::wait_if_ending();
     let day = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let row = Row { day: day.chars().take(10).collect(), ..row };
@@ -322,7 +323,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
-    // Retry `up`, because it fails until one of the nodes is able to deploy.
+    // The `up` command fails until one of the nodes accepts the deploy, so try it repeatedly.
     let within = if args.tls { GIVEN_UP } else { TOKEN };
     let (exit, printed) = insist(cluster, &repair.collect::<Vec<_>>(), within).await?;
     if exit != 0 {
@@ -348,8 +349,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     Ok(Outcome { ops, verdict, refused, versions, elections, converged, spread, misled })
 }
 
-/// Creates a directory to deploy, and returns it with its path. Returns `None` if `--tls` is not
-/// set, because the nodes then use local graph files.
+/// Creates a temporary directory to deploy. Returns its guard and its path as a string. Returns
+/// `None` without `--tls`: only the TLS clusters use deploys, and the others use local graph files.
 fn directory(
     text: &str,
     number: u32,
@@ -362,7 +363,7 @@ fn directory(
     }))
 }
 
-/// Finds nodes that applied an incomplete deploy, or a deploy meant for other nodes.
+/// Reports each node that applied a deploy only in part, or applied a deploy for another node.
 async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     for node in (1..=args.nodes).filter(|_| args.tls) {
@@ -403,8 +404,7 @@ async fn trouble(
         let within = if patient { TOKEN } else { Duration::ZERO };
         let (exit, text) = insist(cluster, &words(action), within).await?;
         match (exit, action.kind()) {
-            // Without a quorum, the cluster's size cannot be changed. The schedule continues
-            // anyway.
+            // A size change fails if the cluster has no quorum. Ignore that failure and continue.
             (0, _) | (_, Some(Kind::Size)) => {}
             (NO_EFFECT, Some(kind @ (Kind::Loss | Kind::Delay | Kind::Rate))) => {
                 refused.push((kind, text.trim().trim_start_matches("error: ").to_owned()));
@@ -415,8 +415,9 @@ async fn trouble(
     Ok((refused, attempts))
 }
 
-/// Runs a deploy or a rollback, and keeps the deployed directory until the command has ended. The
-/// exit code is ignored, because the command fails if there is no quorum or no running node.
+/// Runs a deploy or a rollback, and keeps the deployed directory until the command has ended.
+/// Ignores the exit code: while faults are active, the command is expected to fail at times. For
+/// example, there may be no quorum or no running node.
 async fn request(
     cluster: String,
     words: Vec<String>,
@@ -451,8 +452,8 @@ async fn publish(cluster: &str, text: &str) -> anyhow::Result<()> {
     must(cluster, &["cp", &from, &format!("all:{}", exported_notes::GRAPH)]).await.map(drop)
 }
 
-/// Waits until every node has collected the notes that all nodes export; returns the time since
-/// `start`.
+/// Each node exports a small file that contains `text`. Waits until every node has collected all of
+/// these files, and returns the time since `start`.
 async fn spread(
     cluster: &str,
     start: Instant,

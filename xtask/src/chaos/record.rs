@@ -28,7 +28,8 @@ pub(super) struct Build {
 }
 
 impl Build {
-    /// Whether both builds have the same image, or come from the same commit without local changes.
+    /// Whether two builds are equivalent: they have the same image, or both were built from clean
+    /// checkouts of the same commit.
     fn same(&self, other: &Build) -> bool {
         let commit = self.exact && other.exact && self.commit == other.commit;
         commit || self.image == other.image
@@ -76,7 +77,7 @@ pub(super) struct Row {
     pub(super) twice: usize,
     /// Number of responses that returned older data than an earlier response.
     pub(super) stale: usize,
-    /// Number of terms with two leaders.
+    /// Number of Raft terms with two leaders.
     pub(super) split: usize,
     /// The longest time between two acknowledged writes.
     pub(super) gap_ms: u64,
@@ -159,8 +160,9 @@ pub(super) fn read(text: &str) -> Vec<Row> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// Returns two lists. The first holds the newest result of each requested schedule, sorted by seed.
-/// The second holds the earlier, failed results of these schedules.
+/// Selects the results of the requested fault schedules, and returns two lists. The first list has
+/// the newest result of each schedule, sorted by seed. The second list has the older results that
+/// were failures.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {

@@ -17,8 +17,8 @@ pub(super) fn took(took: Option<Duration>) -> String {
     took.map_or("never".to_owned(), |took| format!("{:.1} s", took.as_secs_f64()))
 }
 
-/// Formats the report as a page of the book. `before` holds the earlier, failed results of
-/// schedules that were run again.
+/// Formats the report as a page of the book. A schedule may have failed and then been run again.
+/// Its newest result is then in the parameter `rows`, and the failure is in the parameter `before`.
 pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
     let fine = rows.iter().filter(|row| row.fine).count();
@@ -127,7 +127,8 @@ fn longest(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> String {
     format!("the longest took {}", took(most))
 }
 
-/// Counts the schedules for which `pick` returns no duration, or a duration that is too long.
+/// Counts the rows in which the cluster recovered too late or never. `pick` reads a recovery time
+/// in milliseconds from a row. The limit is [`CONVERGED`].
 fn late(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> usize {
     let soon = |row: &Row| pick(row).is_some_and(|ms| Duration::from_millis(ms) <= CONVERGED);
     rows.iter().filter(|row| !soon(row)).count()

@@ -1,8 +1,8 @@
-//! Makes a schedule of faults from a seed.
+//! Generates a schedule of faults from a random seed.
 //!
-//! Each fault is possible at its scheduled time: for example, a stopped node is never paused. At
-//! most one network partition and one degraded network are active at once. The caller repairs the
-//! remaining faults at the end.
+//! Each fault fits the state that the earlier events have left. For example, a stopped node is
+//! never paused. Partitions never overlap each other, and neither do faults that degrade the
+//! network. The caller repairs the remaining faults at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -72,7 +72,7 @@ impl Kind {
 pub(super) enum Bad {
     /// The percentage of received packets that are lost.
     Loss(u32),
-    /// The delay of answers to the node, in milliseconds.
+    /// The latency that is added to the replies from other nodes, in milliseconds.
     Delay(u32),
     /// The limit of the node's sending rate, in kbit/s.
     Rate(u32),
@@ -212,11 +212,14 @@ struct World {
     /// at a time. The toolkit verifies each fault with probes to the other nodes, and a second
     /// fault would disturb these probes.
     bad: bool,
-    /// Whether the desired size was ever set to one voter. The flag is never cleared, because a
-    /// later request for more voters can fail.
+    /// Whether the desired size was ever set to one voter. A later request for more voters may
+    /// fail, and the schedule is planned without knowing the outcome. So the cluster may have a
+    /// single voter from then on, and the flag stays set.
     alone: bool,
-    /// Whether new nodes need a join token. Creating a token needs a quorum. If the cluster uses
-    /// tokens, all nodes also get their graph from deploys.
+    /// Whether the cluster uses TLS and join tokens (`--tls`). This has two effects on the
+    /// schedule. A node joins only while no fault is active, because creating its token needs a
+    /// quorum. And the schedule can contain deploys and rollbacks, which the test runs only with
+    /// TLS.
     tokens: bool,
     /// Number of deployed directories.
     deploys: u32,
@@ -244,8 +247,9 @@ impl World {
         }
     }
 
-    /// The actions that are possible now. If several faults are active, most actions are repairs,
-    /// because the checks need a cluster that responds.
+    /// The actions that can come next. While two or more faults are active, further faults are
+    /// rarely offered. If faults piled up, the cluster would stop answering, and the test would
+    /// have no responses to check.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));
@@ -265,9 +269,9 @@ impl World {
             one(&up, Action::Kill);
             one(&up, Action::Stop);
             one(&up, Action::Pause);
-            // Let a node leave only while no fault is active, because leaving needs the other
-            // nodes. No node leaves if the cluster might be down to one voter, because the leaving
-            // node could hold the only copy of the data.
+            // Leaving needs the other nodes, so a node leaves only while no fault is active. If the
+            // cluster may have a single voter, all nodes stay: that voter holds the only copy of
+            // the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }
@@ -331,7 +335,7 @@ impl World {
     }
 }
 
-/// Plans the schedule for a seed.
+/// Plans the schedule for a random seed.
 pub(super) fn plan(seed: u64, frame: &Frame) -> Vec<Event> {
     let mut dice = Dice::new(seed);
     let mut world = World::new(frame.nodes, frame.tokens);

@@ -73,7 +73,7 @@ pub(super) async fn one(choice: Choice, cluster: &str, makes: bool) -> anyhow::R
     }
 }
 
-/// Warns about the restrictions of nodes that are plain processes.
+/// Warns that some features are missing when the nodes run as plain processes.
 pub(super) fn warn() {
     eprintln!(
         "notice: the nodes are plain processes on this machine (--engine local): their graphs \
@@ -85,7 +85,8 @@ pub(super) fn warn() {
 /// All available engines, for a command on all clusters.
 ///
 /// # Errors
-/// No container engine answers, and no clusters or images exist for plain processes.
+/// Fails if the container engine is unreachable. With [`Choice::Auto`], this is no error if the
+/// local engine, which runs nodes without containers, has a cluster or an image.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

@@ -1,8 +1,10 @@
 //! `cargo xtask cluster`: starts nodes in containers on this machine.
 //!
-//! `plan` compares the requested cluster with the objects that exist, and plans the missing steps.
-//! The other modules run those steps. The labels on containers, networks and volumes are the only
-//! place where a cluster is recorded. Objects without the toolkit's label are never changed.
+//! A cluster consists of objects: containers, networks and volumes. Their labels are the only place
+//! where the cluster is recorded. Objects without the toolkit's label are never changed.
+//!
+//! The module `plan` compares the requested cluster with the existing objects, and lists the
+//! missing steps. The other modules run those steps.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,7 +40,8 @@ use self::nodes::up::UpOptions;
 use self::plan::measure::Measure;
 use self::plan::objects::Wanted;
 
-/// Runs a command. `examples` finds the descriptions of examples for `up`.
+/// Runs a `cluster` subcommand. For `up --example NAME`, the callback `examples` looks up the named
+/// example.
 pub(crate) fn run(args: Args, examples: plan::example::Examples) -> anyhow::Result<ExitCode> {
     let Args { global, mut verb } = args;
     match &mut verb {

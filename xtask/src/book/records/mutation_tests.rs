@@ -51,7 +51,7 @@ impl Clean {
         Some(Seen { steps: self.record(block)?.steps.clone(), ..Seen::default() })
     }
 
-    /// Whether a run that produces exactly the recorded output is accepted.
+    /// Whether the unchanged chapter passes all checks when its recorded output is replayed.
     fn holds(&self) -> bool {
         let runs = |block: &Block| {
             self.seen(block).is_none_or(|seen| compare::run(self.chapter(), block, &seen).is_none())
@@ -115,7 +115,7 @@ impl<'a> Spot<'a> {
         (0..count).filter(full).map(|line| Spot { clean, block, step, line }).collect()
     }
 
-    /// The expected lines with wildcards, each as a `Spot`.
+    /// Finds the lines of this step's expected output that contain a wildcard (`...` or `[..]`).
     fn wild(self) -> Vec<Spot<'a>> {
         let Spot { clean, block, step, .. } = self;
         let open = |line: &String| line == "..." || line.contains("[..]");
@@ -125,7 +125,8 @@ impl<'a> Spot<'a> {
         found.map(|line| Spot { clean, block, step, line }).collect()
     }
 
-    /// The difference that is reported after `change` has altered this step's result.
+    /// Applies `change` to this step's recorded output, and compares the result with the chapter.
+    /// Returns the difference, if there is one.
     fn judged(&self, change: impl Fn(&mut super::StepRecord)) -> Option<Drift> {
         let mut seen = self.clean.seen(self.block())?;
         change(&mut seen.steps[self.step]);
@@ -209,8 +210,8 @@ fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("rule {wanted}")
 }
 
-/// Replaces a wildcard with plain text. The text then differs from the record and from the output
-/// of a run.
+/// Replaces a wildcard in a chapter's expected output with plain text. Both a build and a run of
+/// the edited chapter must report a difference.
 fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let (clean, at) = (spot.clean, spot.step().first + spot.line);
@@ -271,20 +272,22 @@ fn forty_changes_are_reported_with_file_and_line() {
     assert_eq!(reported.len(), CHANGES);
 }
 
-/// Ten more kinds of changes to chapters and their records. Each function makes one change and
+/// Further ways to change a chapter or its recorded output. Each function makes one change and
 /// returns a description of it. The function panics if the book's checks do not report the change.
 mod afterwards {
     use super::*;
     use crate::book::checks::links;
     use crate::book::runner::redact::{Memory, Rules};
 
-    /// The difference that is reported if a step produces other lines. Panics if there is none.
+    /// Pretends that the step printed `lines`, and returns the reported difference from the
+    /// chapter. Panics if no difference is reported.
     fn difference(spot: &Spot<'_>, lines: Vec<String>) -> Drift {
         let found = spot.judged(|step| step.lines.clone_from(&lines));
         found.unwrap_or_else(|| panic!("{}: not reported", spot.block().at))
     }
 
-    /// Where line `at` of a step's expected output is in the chapter.
+    /// Returns the position (`file:line`) of one line of a step's expected output. The parameter
+    /// `at` is the line's index within that output.
     fn line(spot: &Spot<'_>, at: usize) -> String {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
@@ -299,7 +302,7 @@ mod afterwards {
         literal.iter().filter(many).collect()
     }
 
-    /// A line that is no longer printed.
+    /// Simulates a command that no longer prints one of its lines.
     pub(crate) fn dropped(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let spot = *dice.pick(&long(literal, 3));
         let mut lines = spot.got().to_vec();
@@ -344,8 +347,8 @@ mod afterwards {
         format!("a capital {}", drift.at)
     }
 
-    /// Changes the number of a placeholder, such as `[ID1]` to `[ID2]`. This simulates a run in
-    /// which two equal values became different, or two different values became equal.
+    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. This simulates a run in which
+    /// two equal values became different, or two different values became equal.
     pub(crate) fn relation(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let numbered = regex::Regex::new(r"\[[A-Z]+1\]").expect("an expression");
         let has = |spot: &&Spot<'_>| numbered.is_match(&spot.got()[spot.line]);
@@ -383,7 +386,7 @@ mod afterwards {
         format!("records exchanged {}", drifts[0].at)
     }
 
-    /// A code block that was deleted from its chapter.
+    /// Deletes a code block from a chapter.
     pub(crate) fn deleted(clean: &[&Clean], dice: &mut Dice) -> String {
         let alone = |one: &&&Clean| {
             // Skip chapters with background commands. Deleting one of their blocks could make the
@@ -406,8 +409,8 @@ mod afterwards {
         format!("a fence deleted {}, {label}", found.at)
     }
 
-    /// A redaction rule that no longer matches, so that the raw value appears instead of its
-    /// placeholder.
+    /// Breaks the redaction rule for timestamps, so that the output shows a real time instead of
+    /// `[TIME]`.
     pub(crate) fn loosened(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let timed = |spot: &&Spot<'_>| spot.got()[spot.line].starts_with("[TIME]");
         let spots: Vec<&Spot<'_>> = literal.iter().filter(timed).collect();
@@ -423,7 +426,7 @@ mod afterwards {
         format!("a rule that finds less {}", drift.at)
     }
 
-    /// A link to a heading that was renamed in another chapter.
+    /// Renames a heading on one page, while another page still links to the old name.
     pub(crate) fn unlinked() -> String {
         let pages = |heading: &str| {
             BTreeMap::from([

@@ -6,7 +6,8 @@
 pub(crate) struct Frame<'a> {
     /// The backquotes or tildes that open and close the fence.
     pub(crate) mark: &'a str,
-    /// Whether the parser treats lines that start with `$ ` as commands in this block.
+    /// Whether this is a block of commands. In such a block, a line that starts with `$ ` is parsed
+    /// as a command.
     pub(crate) commands: bool,
 }
 
@@ -53,8 +54,8 @@ pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
         }
         let length = if own.starts_with(frame.mark) { frame.mark.len() } else { 1 };
         let (indent, (sign, rest)) = (&line[..line.len() - own.len()], own.split_at(length));
-        // Write a single character as a character class, such as `[$]`, so that the regular
-        // expression matches it literally. Backticks and tildes need no escaping.
+        // `$` and `?` are special in a regular expression, so put a single sign in brackets: `[$]`.
+        // A longer sign is a fence of backticks or tildes, which needs no escaping.
         let sign = if length == 1 { format!("[{sign}]") } else { sign.to_owned() };
         format!("{indent}{{{{re: {sign}}}}}{rest}")
     };

@@ -1,5 +1,5 @@
-//! Checks the records of the real chapters. Editing a block requires a new record, but editing
-//! prose does not.
+//! Tests with the book's own chapters and their recorded output. After an edit to a code block, the
+//! output must be recorded again. After an edit to prose, the record stays valid.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,9 +19,9 @@ struct Kept {
 }
 
 impl Kept {
-    /// Changes the chapter's text and returns the differences from its record. Returns `None` if
-    /// the new text is not a valid chapter. A build rejects invalid chapters, just as it rejects
-    /// outdated records.
+    /// Applies `change` to a copy of the chapter's text. Returns the changed chapter and its
+    /// differences from the recorded run. Returns `None` if the new text is not a valid chapter.
+    /// Such a change cannot go unnoticed either, because the book would no longer build.
     fn drifts_after(&self, change: impl Fn(&mut Source)) -> Option<(Chapter, Vec<Drift>)> {
         let mut source = self.chapter.source.clone();
         change(&mut source);
@@ -57,7 +57,7 @@ fn kept() -> Vec<Kept> {
     library.pages().expect("the book is read").into_iter().map(one).collect()
 }
 
-/// The tests change only every 23rd code block of the book, because reading a chapter takes time.
+/// The tests edit a sample of the book's code blocks, one in 23, because reading a chapter is slow.
 const STEP: usize = 23;
 
 #[test]

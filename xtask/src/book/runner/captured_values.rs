@@ -1,6 +1,6 @@
-//! Inserts captured values into later commands. `capture=` extracts these values from program
-//! output, so the shell must treat them as plain text. For example, it must not run a `$(reboot)`
-//! in a value.
+//! Inserts captured values into later commands. `capture=` takes these values from program output,
+//! which can contain anything. The shell must therefore treat each value as plain text. For
+//! example, it must not run a `$(reboot)` in a value.
 
 use std::collections::BTreeMap;
 
@@ -38,10 +38,13 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces each `${NAME}` with text that suits its position in the command. Between single quotes,
-/// the replacement is the escaped `value`, because a shell does not expand variables there. In a
-/// here-document with a quoted delimiter, the replacement is `raw`, the unescaped value. Elsewhere,
-/// it is the shell variable given in `variable`.
+/// Replaces each `${NAME}` in a command. The position decides which parameter is inserted:
+///
+/// - Between single quotes: `value`, in which single quotes are escaped.
+/// - In a here-document with a quoted delimiter: `raw`, in which nothing is escaped.
+/// - Elsewhere: `variable`, a reference such as `${captured_NAME}`.
+///
+/// A shell would not expand that reference in the first two positions.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;

@@ -15,8 +15,8 @@ use crate::book::chapter::block::{Action, Chapter, Place};
 /// Flags whose value is a file or folder that the command writes.
 const WRITTEN: [&str; 5] = ["--out", "--junit", "--pictures", "--history", "--report"];
 
-/// Returns the arguments that may be input paths, from the chapter's `host` blocks. Excludes files
-/// that were written by an earlier command of the chapter.
+/// Looks at the commands that the chapter runs on this machine, and returns each argument that
+/// could name an input file. Skips files that an earlier command of the chapter wrote.
 fn named(chapter: &Chapter) -> BTreeSet<String> {
     let (mut read, mut written) = (BTreeSet::new(), BTreeSet::new());
     for block in chapter.blocks.iter().filter(|block| block.place == Place::Host) {
@@ -26,7 +26,7 @@ fn named(chapter: &Chapter) -> BTreeSet<String> {
             // for a folder.
             let words = attributes::split(&step.command).unwrap_or_default();
             let words = words.get(3..).unwrap_or_default();
-            // The arguments after `--` are for the node.
+            // The arguments after `--` form a command that runs in a node, not on this machine.
             let words = words.split(|word| word == "--").next().unwrap_or_default();
             let copies = words.iter().any(|word| word == "cp");
             let before = std::iter::once("").chain(words.iter().map(String::as_str));

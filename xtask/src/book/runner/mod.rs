@@ -36,11 +36,12 @@ const ASK: Duration = Duration::from_secs(10);
 /// How long the cluster's state must stay unchanged before it is drawn. This must be longer than
 /// the interval of the members' health checks, which is one second.
 const SETTLED: Duration = Duration::from_secs(2);
-/// After this time, the runner draws the cluster even if the cluster's state is still changing.
+/// The longest wait for a stable cluster state before a topology picture is recorded.
 const UNSETTLED: Duration = Duration::from_secs(10);
-/// Time between two status queries while the runner waits to draw a cluster.
+/// Time between two status queries while the runner waits for a stable cluster state.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
-/// The maximum share of redacted output. A block that prints mostly placeholders proves nothing.
+/// Placeholders may make up at most this percentage of a block's output. A block that prints mostly
+/// placeholders proves nothing.
 const MAX_REDACTED_PERCENT: usize = 40;
 
 /// The inputs that a run needs in addition to the chapter and its cluster.
@@ -77,8 +78,8 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// The visible `host` blocks that have run so far. Timelines show them as events. Each entry
-    /// holds the time at which the block started, as Unix time in milliseconds.
+    /// The events for timeline pictures. Each event is a visible block that has run on this machine
+    /// (`host`), with its start time in milliseconds of Unix time.
     events: Vec<(u64, String)>,
 }
 
@@ -87,8 +88,9 @@ pub(crate) fn chapter(chapter: &Chapter, stage: &dyn Stage, run: &Run<'_>) -> Ou
     resume(chapter, stage, run, &mut Vec::new())
 }
 
-/// Continues a chapter at the first block that has not run yet. `left` holds the runner's state
-/// after each earlier block. This function appends one entry for each further block.
+/// Continues a chapter at the first block that has not run yet. The vector `left` has one entry for
+/// each finished block: the runner's state after that block. This function starts from the last
+/// entry, and appends an entry after each further block.
 pub(crate) fn resume(
     chapter: &Chapter,
     stage: &dyn Stage,

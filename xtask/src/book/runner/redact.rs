@@ -1,5 +1,5 @@
-//! Replaces values that change with each run by placeholders. The remaining text can then be
-//! compared.
+//! Makes the output of different runs comparable. Values that vary, such as times and IDs, are
+//! replaced with placeholders.
 //!
 //! Within a chapter, the same value always gets the same placeholder, such as `[ID1]`. Placeholders
 //! are never redacted again. Rules are applied to a line until none of them matches.
@@ -49,7 +49,8 @@ struct Entry {
     scope: Option<String>,
 }
 
-/// The placeholder numbers assigned in one chapter so far, and the rules that fired.
+/// The redaction state of one chapter: which value got which number (the 1 in `[ID1]`), and which
+/// rules have matched so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Memory {
     numbers: BTreeMap<(String, String), usize>,
@@ -88,7 +89,7 @@ impl Rules {
     }
 
     /// The names of the rules that are not limited to a chapter or block, in order. When the whole
-    /// book is verified, each of them must match at least once.
+    /// book is verified, each of these rules must match some output.
     pub(crate) fn general(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().filter(|rule| rule.scope.is_none()).map(|rule| rule.name.as_str())
     }
@@ -98,7 +99,8 @@ impl Rules {
         &self.placeholder
     }
 
-    /// Redacts one line. `places` are the current chapter and block.
+    /// Redacts one line. `places` names the current chapter and block. A rule that is limited to
+    /// another chapter or block is skipped.
     pub(crate) fn line(&self, line: &str, places: &[&str], memory: &mut Memory) -> String {
         let mut text = line.to_owned();
         loop {
@@ -108,14 +110,16 @@ impl Rules {
                     changed |= self.apply(rule, &mut text, memory);
                 }
             }
-            // Each round replaces at least one character outside placeholders, so the loop ends.
+            // This loop ends: each match turns some original text into a placeholder, and rules
+            // never match inside a placeholder.
             if !changed {
                 return text;
             }
         }
     }
 
-    /// Applies one rule to the text between the placeholders. Returns whether it fired.
+    /// Replaces the matches of one rule in `text`, and leaves existing placeholders as they are.
+    /// Returns whether anything was replaced.
     fn apply(&self, rule: &Rule, text: &mut String, memory: &mut Memory) -> bool {
         let mut result = String::with_capacity(text.len());
         let mut fired = false;

@@ -50,7 +50,7 @@ impl Machine {
         found.map(|one| one.text.as_str())
     }
 
-    /// The faults that this machine can inject, each with the method that it uses.
+    /// The faults that this machine can inject. Each entry names a fault and how it is injected.
     pub(crate) fn faults(&self) -> Vec<String> {
         let known = |one: &&Finding| {
             Need::ALL.iter().any(|(name, need)| *need != Need::Engine && one.what == *name)

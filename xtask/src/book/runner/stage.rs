@@ -1,9 +1,9 @@
 //! The cluster that a chapter runs on. It is created either by the runner or by the chapter's own
 //! commands.
 //!
-//! In output, a [`Stage`] replaces the cluster's real name and addresses with fixed values, so that
-//! the records are the same on every machine. In commands, it replaces the fixed addresses with the
-//! real ones.
+//! When a command prints the cluster's real name or addresses, a [`Stage`] replaces them with fixed
+//! values. The recorded output is then the same on every machine. Before a command runs, the stage
+//! replaces the fixed addresses in the command with the real ones.
 
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
@@ -24,7 +24,7 @@ const BOOK_SUBNET: &str = "10.91.1.";
 /// The cluster's name in the book's text.
 const BOOK_NAME: &str = "demo";
 
-/// A real or fake cluster that blocks run on.
+/// A real or fake cluster on which a chapter's commands run.
 pub(crate) trait Stage: Sync {
     /// The host names of the nodes.
     fn nodes(&self) -> Vec<String>;
@@ -151,8 +151,9 @@ fn as_usual(text: &str, own: &str) -> String {
     text.replace(own, BOOK_NAME)
 }
 
-/// A cluster name of at most 20 characters. It ends in a hash of the chapter name and process ID,
-/// so that chapters with similar names can run at the same time.
+/// A cluster name of at most 20 characters. Only the start of the chapter's name fits, so a hash of
+/// the full name and the process ID follows. Chapters with similar names can then run at the same
+/// time.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);

@@ -255,7 +255,8 @@ fn files() -> BTreeMap<String, FileRecord> {
     BTreeMap::from([("x.yaml".to_owned(), FileRecord::of("graph: x\n"))])
 }
 
-/// Runs a chapter and records it, as `bless` does if there are no differences.
+/// Runs a chapter whose `show` command prints `output`, and returns the new record. Panics if
+/// `book bless` would have to edit the chapter's text.
 fn recorded(chapter: &Chapter, output: &str, old: &ChapterRecord) -> ChapterRecord {
     let outcome = run(chapter, &Fake::default().on("show", &[(0, output)]));
     assert_eq!(bless::edits(chapter, &outcome.seen), Vec::new(), "nothing to change");
@@ -381,7 +382,8 @@ proptest! {
         prop_assert_eq!(outcome.drifts.len(), 1);
         let expected = format!("c.md:{}", 4 + at);
         prop_assert_eq!(outcome.drifts[0].at.to_string(), expected);
-        // The accepted output becomes the expected output, so a second `bless` changes nothing.
+        // `book bless` writes the actual output into the chapter. A second `bless` must then find
+        // nothing to edit.
         let edits = bless::edits(&chapter, &outcome.seen);
         let text = bless::apply(&chapter.source.text(), &edits.iter().collect::<Vec<_>>());
         let blessed = good(text.split_once('\n').map_or("", |(_, rest)| rest));
@@ -544,7 +546,8 @@ fn first_bless_captures_from_unexpected_output() {
     let outcome = runner::chapter(&chapter, &stage, &run);
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
-    // A `capture=` without a match is reported even in a run that accepts new output.
+    // The pattern of `capture=NONE` matches nothing. This is reported even with `keep_going`, which
+    // `book bless` uses.
     let trouble = outcome.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
 }

@@ -1,10 +1,11 @@
 //! `book serve --live`: runs changed blocks and shows their output while an author writes a
 //! chapter.
 //!
-//! After an edit, the chapter runs from the first changed block. Such a run needs a cluster on
-//! which only the earlier blocks have run. The server prepares such a cluster after each run,
-//! because the author usually edits the same block again. Output that matches the chapter is
-//! recorded and shown. A difference is reported on the terminal.
+//! Suppose the author edits block 5. The chapter then runs from block 5, on a cluster where only
+//! blocks 1 to 4 have run. The next edit is usually in block 5 again. So after the run, the server
+//! creates a new cluster and runs blocks 1 to 4 in advance.
+//!
+//! Output that matches the chapter is recorded and shown. A difference is reported on the terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -63,7 +64,7 @@ fn watch(library: &Library) -> anyhow::Result<Inotify> {
     Ok(changes)
 }
 
-/// A page as it was when its blocks last ran, and the files that the page shows.
+/// A copy of a page and of the files that the page shows, as read before the chapter's last run.
 type Text = (Page, Files);
 
 fn texts(library: &Library, pages: Vec<Page>) -> Vec<Text> {
@@ -90,8 +91,8 @@ fn follow(
                 continue;
             }
         };
-        // Compare each chapter with the text that it had before its last run started. Otherwise, an
-        // edit made during that run would be missed.
+        // `known` was read before the last run started. So this comparison also finds an edit that
+        // was made during that run.
         let before = std::mem::take(&mut known);
         for text in pages {
             let name = &text.0.chapter.name;
@@ -110,14 +111,15 @@ fn follow(
     }
 }
 
-/// Clears the stored copy of a chapter's text after the chapter was edited during its run. The
-/// empty copy differs from any later text, so the chapter runs again.
+/// Empties the remembered text of a chapter, to force another run. [`follow`] compares each chapter
+/// with its remembered text, and will now see a change. This is needed if the author saved the
+/// chapter while its blocks were running.
 fn unread((mut page, files): Text) -> Text {
     page.chapter.source.lines.clear();
     (page, files)
 }
 
-/// The state of an editing session, with the cluster that is ready for the next edit.
+/// The state of an editing session. It includes the cluster that was prepared for the next run.
 struct Author<'a> {
     library: &'a Library,
     args: &'a Build,
@@ -152,8 +154,9 @@ impl Ready {
 }
 
 impl Author<'_> {
-    /// Runs the edited part of a chapter, shows it, and prepares for the next edit. Returns `false`
-    /// if the chapter was edited again during the run.
+    /// Runs a chapter from its first edited block, and rebuilds the pages with the new output. Then
+    /// prepares a new cluster for the run after the next edit. Returns `false` if the chapter was
+    /// edited again during the run.
     fn edited(&mut self, text: &Text, old: Option<&Text>) -> anyhow::Result<bool> {
         let (start, chapter) = (Instant::now(), &text.0.chapter);
         let (blocks, first) = (chapter.blocks.len(), self.first(text, old)?);
@@ -225,8 +228,9 @@ impl Author<'_> {
         Ok(ready)
     }
 
-    /// Runs a chapter up to a block and records the output that matches. If a block's output
-    /// differs, stops there and returns the position of that block.
+    /// Continues the chapter, and stops before the block at index `end`. Records each output that
+    /// matches the chapter's text. If an output differs, stops early and returns the index of the
+    /// failed block.
     fn play(
         &self,
         text: &Text,
@@ -258,8 +262,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // If this process has received a signal, the nodes are being removed. In that case, stop
-        // here, so that their output is not recorded.
+        // After a signal, another thread removes the nodes, which can spoil the output. Block here
+        // in that case, so that the output is not recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }
@@ -270,7 +274,8 @@ impl Author<'_> {
         let reload = || self.library.pages();
         let done = verify::accept(self.library, &mut played, files, &reload, manner);
         // Print the error and continue, because the cause may be a half-finished edit in another
-        // chapter. The current chapter is read again after the next edit.
+        // chapter. Returning `false` makes the server look at this chapter again after the next
+        // edit.
         done.unwrap_or_else(|failure| {
             eprintln!("error: {failure:#}");
             false

@@ -55,7 +55,7 @@ impl News {
     }
 }
 
-/// Listens on an address and prints it.
+/// Listens on an address and prints the URL.
 pub(crate) fn listen(address: &str) -> anyhow::Result<TcpListener> {
     use anyhow::Context as _;
     let listener =

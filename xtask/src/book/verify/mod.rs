@@ -74,7 +74,7 @@ pub(crate) struct Options {
 pub(crate) struct Manner {
     /// Accept new output without asking.
     pub(crate) yes: bool,
-    /// Also replace records that still match.
+    /// Record the new output even if the old record is still valid.
     pub(crate) fresh: bool,
 }
 
@@ -145,8 +145,8 @@ fn unknown(what: &str, name: &str, known: &[&str]) -> anyhow::Error {
     Exit::error(Exit::ABSENT, format!("no {what} {name}; {hint}"))
 }
 
-/// Runs chapters, and compares their output with the text and the records. If `full` is set, a
-/// redaction rule that never matched is an error.
+/// Runs chapters, and compares their output with the expected and the recorded output. If `full` is
+/// set, a redaction rule that never matched is an error.
 pub(crate) fn verify(
     library: &Library,
     pages: &[Page],
@@ -243,7 +243,7 @@ fn rounds(
     Ok((all, second))
 }
 
-/// The problems of the whole book: unused redaction rules, and too few blocks.
+/// Checks the book as a whole. Reports unused redaction rules, and a book below its minimum size.
 fn overall(
     library: &Library,
     pages: &[Page],
@@ -266,7 +266,8 @@ fn overall(
     Ok(wrong)
 }
 
-/// The first requirement of a chapter that this machine does not meet, with the reason.
+/// Finds the chapter's first requirement that this machine does not meet. Returns its name and the
+/// reason.
 fn lacking(page: &Page, machine: &Machine) -> Option<String> {
     let needs = &page.chapter.header.needs;
     let why = |need: &Need| machine.lacks(*need).map(|why| format!("{}: {why}", need.name()));
@@ -284,7 +285,7 @@ struct Memory {
     around: Option<Around>,
     /// Whether stored results are used.
     trusted: bool,
-    /// Redaction rules that matched when the skipped chapters last ran.
+    /// The redaction rules that the skipped chapters used in their last real run.
     fired: Vec<String>,
     /// Number of chapters that were not run again.
     passed: usize,
@@ -345,10 +346,12 @@ impl Memory {
 
 /// Compares a recorded picture or table with a new one.
 type Same = fn(&[String], &[String]) -> bool;
-/// A picture or table that the agent generates must be identical to its record.
+/// The comparison for pictures and tables that the `quorate` program generates, such as the picture
+/// of a graph. The new lines must equal the recorded lines.
 const MADE: Same = |now, then| now == then;
 
-/// Lists the differences from the chapter's record, except those that the run has already reported.
+/// Compares a chapter and its new pictures and tables with the stored record of an earlier run.
+/// Returns the differences, except for blocks that already have an entry in `played.drifts`.
 fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Drift> {
     let chapter = &played.page.chapter;
     let mut drifts = compare::records(chapter, record, &library.files(chapter));
@@ -385,8 +388,8 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
     drifts
 }
 
-/// Runs a chapter on a new cluster, and then removes the cluster. Keeps the logs if there was a
-/// difference.
+/// Runs a chapter on a new cluster, and then removes the cluster. Keeps the logs if a block's
+/// output was not as expected.
 fn play(
     library: &Library,
     page: &Page,
@@ -493,8 +496,11 @@ pub(crate) fn bless(
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// Writes the new output of one chapter. `files` are the files that the chapter shows or uploads,
-/// as read before the run. Returns whether all of the output could be accepted.
+/// Accepts the output of a run: writes it into the chapter's text and record. Returns whether all
+/// of the output was written.
+///
+/// The parameter `files` holds the files that the chapter shows or uploads. The caller must read
+/// them before the run, so that this function can detect an edit during the run.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,

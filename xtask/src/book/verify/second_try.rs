@@ -1,5 +1,5 @@
-//! Runs failed chapters a second time, one after the other, because a busy machine can delay a
-//! cluster. The summary names every chapter that needed a second try.
+//! Gives each failed chapter a second try, because a cluster on a busy machine can be too slow.
+//! These chapters run one at a time. The summary names every chapter that needed a second try.
 
 use std::path::Path;
 
@@ -7,8 +7,9 @@ use super::{Options, Played};
 use crate::book::library::Page;
 use crate::book::records::compare::Drift;
 
-/// If `--keep-going` or `--again` is set, reports a chapter's error as a difference, so that the
-/// other chapters still run. `logs` is the folder for the logs of the chapter's nodes.
+/// Turns the error of a chapter that could not run into an ordinary failed result, so that the
+/// other chapters still run. Does so only with `--keep-going` or `--again`. `logs` is the folder
+/// for the logs of the chapter's nodes.
 pub(crate) fn playable(
     page: &Page,
     logs: &Path,

@@ -7,18 +7,18 @@ use super::{Played, second_try};
 use crate::book::chapter::block::{Action, Block};
 use crate::book::records::compare::Drift;
 
-/// Blocks by result. A block with several differences counts once.
+/// The number of blocks with each result. A block with several differences counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that differ from the chapter's text, from their recorded output, or from the file
-    /// that they show.
+    /// Blocks that failed a check. Either the output was not as expected, or the block or the file
+    /// that it shows has changed since the recording.
     drifted: usize,
     /// Blocks that ran without a difference.
     matched: usize,
-    /// Differences that belong to no block, such as a deleted code block or a chapter that could
-    /// not run.
+    /// Differences that concern none of the current blocks. For example, a recorded block was
+    /// deleted, or a whole chapter could not run.
     other: usize,
 }
 

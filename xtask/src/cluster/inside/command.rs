@@ -1,7 +1,7 @@
 //! Runs a command in a node, with a timeout.
 //!
-//! The timeout is enforced inside the node, because a command keeps running after its client has
-//! disconnected. Stdout and stderr are also merged inside the node, which keeps their lines in
+//! The timeout is enforced inside the node, because the command would keep running if the toolkit
+//! only disconnected. Stdout and stderr are also merged inside the node, which keeps their lines in
 //! order.
 
 use std::time::{Duration, Instant};

@@ -24,8 +24,8 @@ pub(crate) enum End {
     There(String, String),
 }
 
-/// Reads `PATH` or `H:PATH`. A local path that looks like a node's path must be written as
-/// `./h1:x`.
+/// Parses `PATH` or `H:PATH`. If a local path looks like a node's path, the user must put `./` in
+/// front, as in `./h1:x`.
 pub(crate) fn end(text: &str) -> End {
     match text.split_once(':') {
         Some((node, path))
@@ -90,7 +90,7 @@ async fn to_nodes(
     Ok(targets)
 }
 
-/// Copies a path in a node to this machine.
+/// Copies a file or folder from a node to this machine.
 async fn from_node(
     engine: &Engine,
     cluster: &str,
@@ -121,8 +121,8 @@ async fn into_folder(
 
 type File = (String, Vec<u8>, u32);
 
-/// Reads the files below a local path. Each file gets a destination path in the node. If `to` ends
-/// in `/`, the name of `from` is appended to it.
+/// Reads the files below a local path. Each file gets a destination path in the node. If the
+/// parameter `to` ends in `/`, the files go into that folder, under the source's own name.
 fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let missing = |e: std::io::Error, path: &Path| {
         Exit::error(Exit::FAILED, format!("{}: {e}", path.display()))
@@ -171,8 +171,9 @@ pub(crate) async fn put(
     if name.is_empty() {
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
-    // Upload the file directly if the node is stopped or is a plain process. A plain process keeps
-    // its files on this machine, and a local upload replaces a file in one step.
+    // A running agent must never see a half-written file, so the code below uploads under a
+    // temporary name and then renames. Two cases skip this. A stopped node cannot run `mv`. And the
+    // local engine, which uses no containers, already replaces files atomically.
     if node.state != State::Running || engine.is_local() {
         let entries = entries(path, bytes, mode);
         return Ok(engine.upload(&node.id, "/", &entries).await?);

@@ -32,7 +32,8 @@ pub(crate) async fn exec(
     let outputs = match stop.race(async { Ok(outputs.await) }).await {
         Ok(outputs) => outputs,
         Err(interrupted) => {
-            // Ignore errors, because a stopped node has no processes to kill.
+            // Kill the command in each node. Ignore errors: a stopped node has no processes to
+            // kill.
             drop(join_all(nodes.iter().map(|(_, node)| command::end(engine, &node.id))).await);
             return Err(interrupted);
         }

@@ -85,8 +85,8 @@ pub(crate) async fn logs(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Sends the log lines of a node to `to`. With `follow`, it continues after restarts until the node
-/// is removed.
+/// Sends a node's log lines into the channel. If `follow` is set, keeps reading across restarts of
+/// the node, until the node is removed.
 async fn read(
     engine: &Engine,
     (node, id): (&str, &str),
@@ -115,7 +115,7 @@ async fn read(
 }
 
 /// Waits until a node runs again. Returns `false` if it was removed. This function polls, because
-/// there are no events for nodes that are plain processes.
+/// the local engine, which uses no containers, sends no events.
 async fn runs_again(engine: &Engine, id: &str) -> Answer<bool> {
     loop {
         tokio::time::sleep(LOOK).await;

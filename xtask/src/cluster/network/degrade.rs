@@ -1,8 +1,8 @@
 //! `cluster loss`, `delay` and `rate`: degrades a node's network, measures the result, and undoes
 //! the change if the result does not match the request.
 //!
-//! The command first records the fault in the labels of a volume, so that the fault can be applied
-//! again whenever the node starts.
+//! The command first records the fault, so that the fault can be applied again whenever the node
+//! starts. The record is an empty volume whose labels describe the fault.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -27,9 +27,8 @@ const TRIED: usize = 3;
 /// with the nodes in `to`.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist. Also fails if the kernel does not support the
-/// fault, or if the measured effect differs from the request. In these two cases, the fault is
-/// undone.
+/// Fails if the cluster or a node does not exist. Undoes the fault and fails if the kernel does not
+/// support it, or if the measured effect differs from the request.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -64,8 +63,8 @@ pub(crate) async fn worsen(
         let seen = match scene.wear(&new, &tools, stop).await {
             Ok(seen) => seen,
             Err(failure) => {
-                // Undo the new fault on all nodes. Older faults may have expired by now, so update
-                // the time.
+                // Undo the new fault on all nodes. Undoing reapplies the older faults that are
+                // still active. Read the clock again first, so that no expired fault comes back.
                 scene.now = lock::now();
                 for new in &made {
                     scene.take_back(new, &tools).await?;
@@ -96,8 +95,8 @@ impl Scene<'_> {
         network_faults::recorded(&self.ours).into_iter().partition(|wear| wear.holds(self.now))
     }
 
-    /// Records a fault, applies it and measures it. After an error or an interrupt, the caller has
-    /// to undo the fault.
+    /// Records a fault, applies it and measures its effect. After an error or an interrupt, the
+    /// caller has to undo the fault.
     async fn wear(&self, new: &Wear, tools: &str, stop: &Stop) -> anyhow::Result<Option<Shown>> {
         let (held, over) = self.wears();
         let (old, mut all): (Vec<Wear>, Vec<Wear>) =
@@ -147,7 +146,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Removes the volumes that record these faults. The nodes' networks are not changed.
+    /// Deletes the records of these faults, which are labelled volumes. The nodes' networks are not
+    /// changed.
     pub(crate) async fn unwear<'w>(
         &self,
         gone: impl Iterator<Item = &'w Wear>,
@@ -252,8 +252,8 @@ impl Scene<'_> {
         Ok(gone)
     }
 
-    /// Restores the recorded faults of restarted nodes, because a node gets a new network namespace
-    /// at each start.
+    /// Applies the recorded faults again to nodes that have just started. A node gets a new network
+    /// namespace at each start, and its faults vanish with the old namespace.
     pub(crate) async fn wear_again(&self, started: &[String]) -> anyhow::Result<()> {
         let (held, _) = self.wears();
         let nodes: BTreeSet<u8> = (held.iter())

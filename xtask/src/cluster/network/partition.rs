@@ -1,8 +1,9 @@
-//! `cluster partition`, `isolate`, `heal` and `faults`: cuts the network between nodes.
+//! `cluster partition`, `isolate`, `heal` and `faults`: block and restore traffic between nodes.
 //!
-//! A cut is a route that blocks the packets from one node to another. A node loses its routes at
-//! each start. To restore the cuts after a restart, the toolkit records each cut before applying
-//! it. The command reports a cut only after a probe has confirmed it.
+//! A "cut" means that one node cannot send to another. The toolkit creates a cut by giving the
+//! sender a route that leads nowhere. A node loses its routes at each start. To restore the cuts
+//! after a restart, the toolkit records each cut before applying it. The command reports a cut only
+//! after a probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -138,7 +139,7 @@ impl<'a> Scene<'a> {
             return Ok(());
         }
         if self.engine.is_local() && !wanted.iter().any(|cut| cut.node == node) {
-            // Nodes that are plain processes cannot have network cuts, so there is nothing to undo.
+            // The local engine cannot block traffic between its nodes, so there is nothing to undo.
             return Ok(());
         }
         let host = names::node(node);
@@ -146,7 +147,8 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // List the containers again, so that newly started timer containers are removed too.
+        // Remove the node's old timers: the helper containers that end its cuts on expiry. Use a
+        // new listing, because a timer may have started since the last one.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;
@@ -170,8 +172,9 @@ impl<'a> Scene<'a> {
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
-        // On a busy machine, the timer may have fired before the script added the route. In that
-        // case, nothing would remove the route, so start another timer.
+        // The timer's job is to remove the route when the cut expires. On a busy machine, the timer
+        // may have fired before the script added the route. The route would then stay for ever, so
+        // start another timer.
         let now = self.now + start.elapsed().as_secs();
         if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
             start_timer(now).await?;
@@ -232,9 +235,8 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// The cluster or a node does not exist, a side is empty, or a node is on both sides. Also fails if
-/// this machine does not support the cut, or if the cut has no effect. In these two cases, the cut
-/// is undone.
+/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides.
+/// Undoes the cut and fails if this machine does not support it, or if it has no effect.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,
@@ -358,7 +360,8 @@ pub(crate) async fn heal(
     let (healed, kept): (BTreeSet<Cut>, BTreeSet<Cut>) = held.into_iter().partition(meant);
     let plugged = scene.plug_in(&healed).await?;
     let touched = healed.iter().chain(&over).map(|cut| cut.node);
-    // If no node is named, check every node, so that routes of unrecorded cuts are removed too.
+    // If no node is named, reset the routes of every node. This also removes a blocking route that
+    // the toolkit has no record of.
     let nodes =
         if named.is_empty() { scene.numbers().into_iter().collect() } else { touched.collect() };
     scene.apply(&nodes, &kept).await?;
@@ -390,7 +393,8 @@ pub(crate) async fn heal(
     Ok(entries)
 }
 
-/// Restores the recorded cuts of restarted nodes, because a node loses its routes when it restarts.
+/// Applies the recorded network faults again to nodes that have just started. A restart removes a
+/// node's faults, such as the routes that block its traffic to other nodes.
 ///
 /// # Errors
 /// The cluster does not exist, or a cut cannot be restored.
@@ -472,8 +476,8 @@ pub(crate) async fn faults(engine: &Engine, cluster: &str, json: bool) -> anyhow
 }
 
 impl Scene<'_> {
-    /// Records the cuts, applies them and probes them. Undoes the cuts if a probe gets through or
-    /// if the command is interrupted.
+    /// Records the cuts, applies them and tries to connect across them. Undoes the cuts if a
+    /// connection succeeds or if the command is interrupted.
     async fn cut(
         &self,
         pairs: Vec<(u8, u8)>,

@@ -21,7 +21,8 @@ use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::ui::Ui;
 
-/// Checks that these nodes can be started. An agent does not start without its address.
+/// Checks that these nodes can be started. An unplugged node has no IP address, and its agent
+/// cannot start without one.
 ///
 /// # Errors
 /// One of the nodes is unplugged.
@@ -50,8 +51,8 @@ pub(crate) async fn startable(
 }
 
 impl Scene<'_> {
-    /// Disconnects the first group of nodes in each pair of `sides`. Then checks that these nodes
-    /// cannot reach any other node.
+    /// Disconnects nodes from the network, and then checks that they cannot reach any other node.
+    /// Each entry of `sides` is (nodes to unplug, nodes that they are cut off from).
     pub(crate) async fn unplug(
         &self,
         pairs: &[(u8, u8)],
@@ -74,7 +75,7 @@ impl Scene<'_> {
         };
         let nodes = cuts::alone(pairs, sides, &self.numbers())?;
         let (held, _) = self.cuts();
-        // If a node is already unplugged, keep the existing record of that network cut.
+        // A node that is already unplugged keeps its existing record.
         let there = |node: &u8| held.iter().any(|cut| (cut.node, cut.peer) == (*node, *node));
         let new: BTreeSet<Cut> =
             nodes.iter().filter(|node| !there(node)).map(|node| cut((*node, *node))).collect();
@@ -133,7 +134,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Reconnects the nodes that were unplugged by these network cuts. Returns their names.
+    /// Reconnects the nodes that `cuts` lists as unplugged. Returns their names.
     pub(crate) async fn plug_in(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<Vec<String>> {
         let mut hosts = Vec::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {
@@ -152,7 +153,8 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// Returns those network cuts of type `unplug` whose node is really disconnected.
+    /// Returns the `unplug` entries of `cuts` that are in effect. For each entry, asks the
+    /// container engine whether the node is disconnected.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {

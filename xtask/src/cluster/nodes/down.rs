@@ -66,8 +66,8 @@ pub(crate) async fn down_all(
     whole(&left)
 }
 
-/// Removes a cluster. Returns whether it existed. If an object cannot be removed, it is added to
-/// `left`.
+/// Removes a cluster, and returns whether it existed. Objects that cannot be removed are reported
+/// in the vector `left`.
 async fn one(
     engine: &Engine,
     name: &str,
@@ -164,9 +164,9 @@ pub(crate) async fn collect(
     whole(&left)
 }
 
-/// Removes leftover clusters and old images from one engine (a container engine or the local
-/// engine). Returns whether there were any. If an object cannot be removed, it is added to `left`,
-/// and the removal continues.
+/// Removes leftover clusters and old images from one engine. Returns whether there was anything to
+/// remove. Objects that cannot be removed are reported in the vector `left`, and the removal
+/// continues.
 async fn collect_from(
     engine: &Engine,
     older_than: std::time::Duration,

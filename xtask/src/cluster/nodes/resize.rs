@@ -105,7 +105,8 @@ fn new(ours: &Listed, named: &[String], count: u8) -> anyhow::Result<Vec<u8>> {
 /// `cluster node add`: adds nodes to a running cluster.
 ///
 /// # Errors
-/// The cluster does not exist, or a new node is not ready in time. The new nodes are then removed.
+/// Fails if the cluster does not exist. If a new node is not ready in time, removes all new nodes
+/// and fails.
 pub(crate) async fn add(
     engine: &Engine,
     cluster: &str,
@@ -151,8 +152,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes a new desired number of voters, large enough for the new nodes to vote too. `added` is
-/// the number of new nodes. `None` if the current setting is already large enough.
+/// Computes the desired size at which the new nodes become voters too. The parameter `added` is the
+/// number of these nodes. Returns `None` if the current setting is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster

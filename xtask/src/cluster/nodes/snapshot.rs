@@ -84,8 +84,8 @@ fn saved(lines: &[String]) -> Option<(String, u64)> {
 /// cluster's lock.
 ///
 /// # Errors
-/// The cluster already exists, the file is not a snapshot, or the cluster is not ready in time. All
-/// new objects are then removed.
+/// The cluster already exists, the file is not a snapshot, or the cluster is not ready in time.
+/// After an error, the containers, networks and volumes that this call created are removed.
 pub(crate) async fn restore(
     engine: &Engine,
     wanted: &Wanted,
@@ -152,8 +152,8 @@ async fn begin(
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {
-        // In a one-node cluster, `up` had nothing to create and returned at once. Wait here until
-        // the restored node is ready.
+        // The only node already existed, so `up` had nothing to create and returned at once. Wait
+        // here until the restored node is ready.
         1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
         _ => Ok(()),
     }
