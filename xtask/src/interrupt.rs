@@ -49,8 +49,8 @@ impl Stop {
         Exit::error(code, "interrupted")
     }
 
-    /// Runs a future until it ends or a stop is requested. The future must leave nothing behind
-    /// when it is dropped.
+    /// Runs a future until it ends or a stop is requested. A stop drops the future, so the future
+    /// must not create anything that needs a clean-up afterwards.
     pub(crate) async fn race<T>(
         &self,
         work: impl Future<Output = anyhow::Result<T>>,

@@ -78,12 +78,12 @@ pub(crate) struct Lab {
 
 impl Lab {
     /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. If the
-    /// agents are started by hand, the function waits only for the containers. If a leftover
+    /// agents are started by hand, the function waits only for the containers. If an abandoned
     /// cluster has the same name, that cluster is removed first.
     ///
     /// # Errors
     /// The same errors as `cluster up`. After an error, everything that this call created is
-    /// removed. If a cluster of this name is in use, the function fails with a conflict.
+    /// removed. If a cluster of this name is still in use, the function fails with a conflict.
     pub(crate) fn up(spec: LabSpec) -> anyhow::Result<Lab> {
         watch_signals();
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
@@ -102,8 +102,8 @@ impl Lab {
         }
     }
 
-    /// Builds the image and returns a lab whose cluster does not exist yet. The caller creates the
-    /// cluster later under this name. Dropping the lab removes that cluster, as usual.
+    /// Builds the image and returns a [`Lab`] whose cluster does not exist yet. The caller creates
+    /// the cluster later under this name. Dropping the `Lab` removes that cluster, as usual.
     ///
     /// # Errors
     /// No engine answers, or the image cannot be built.
@@ -163,8 +163,8 @@ impl Lab {
         })
     }
 
-    /// Runs a shell command in a node, on a terminal of this width and height. Returns its exit
-    /// code (137 after `timeout`) and the output of the terminal.
+    /// Runs a shell command in a node, on a terminal of this width and height. Returns the exit
+    /// code and the output of the terminal. If the command times out, the exit code is 137.
     pub(crate) fn exec_on_terminal(
         &self,
         node: &str,
@@ -322,7 +322,7 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
 /// nodes run. Builds the agent if needed.
 ///
 /// # Errors
-/// The agent does not build, or it ends with an error.
+/// Fails if the agent cannot be built, or if it ends with an error.
 pub(crate) fn agent(words: &[&str]) -> anyhow::Result<String> {
     let given = Given::from_environment();
     let program = runtime()?.block_on(image::agent_program(&given))?;
@@ -344,12 +344,14 @@ fn runtime() -> anyhow::Result<&'static Runtime> {
 /// Names of the labs that exist or are being created.
 static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Registers a lab, so that the clean-up removes it if a signal arrives. If a signal is already
-/// ending this process, the function blocks for ever, because the clean-up would miss the new lab.
+/// Registers a cluster, so that the signal handler removes it before the process ends.
+///
+/// If a signal has already arrived, the handler could miss the new cluster. The function then
+/// blocks until the process ends, so that the caller never creates the cluster.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
-    // Check `ENDING` while holding the lock. The clean-up sets `ENDING` before it reads the names,
-    // so it cannot miss a lab.
+    // Check `ENDING` while holding the lock. The signal handler first sets `ENDING` and then reads
+    // `LIVE`. So the handler sees every name that is inserted here.
     if !ENDING.1.requested() {
         live.insert(name.to_owned());
     }
@@ -361,7 +363,7 @@ fn forget(name: &str) {
     LIVE.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
 }
 
-/// Process ids of the toolkit's commands that are changing a lab.
+/// The pids of the child commands that are currently working on the cluster of a [`Lab`].
 static ACTING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 /// Time limit for an interrupted command to undo its changes.
 const UNDO: Duration = Duration::from_secs(15);
@@ -369,13 +371,13 @@ const UNDO: Duration = Duration::from_secs(15);
 /// thread that started the command can wait for it.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A guard that registers a child process while that process changes a lab. After a signal, the
-/// clean-up first interrupts the child and lets it undo its changes. Then the clean-up removes the
-/// lab.
+/// A guard that keeps a child's pid in [`ACTING`] while the child works on a cluster. After a
+/// signal, the handler first interrupts the child and lets it undo its changes. Then the handler
+/// removes the cluster.
 pub(crate) struct Acting(u32);
 
 impl Acting {
-    /// Registers the child with this process id. The child must have its own process group.
+    /// Registers the child that has this pid. The child must have its own process group.
     pub(crate) fn new(pid: u32) -> Acting {
         ACTING.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
         Acting(pid)
@@ -388,23 +390,24 @@ impl Drop for Acting {
     }
 }
 
-/// Number of labs that are being created. After a signal, the clean-up waits until these unfinished
-/// labs have been removed.
+/// Number of [`Lab::up`] calls that are creating a cluster. After a signal, each call removes its
+/// own unfinished cluster. The signal handler waits until this number is 0.
 static MAKING: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether a signal is ending this process. If so, other threads must wait for the clean-up instead
-/// of exiting the process.
+/// Whether a signal is ending this process. If so, other threads must not exit the process, because
+/// the signal handler is still removing clusters.
 static ENDING: LazyLock<(watch::Sender<u8>, Stop)> = LazyLock::new(Stop::new);
 
-/// Blocks for ever if a signal is ending this process. The clean-up then ends the process.
+/// Blocks for ever if a signal has arrived. The signal handler ends the process after it has
+/// removed the clusters.
 pub(crate) fn wait_if_ending() {
     while ENDING.1.requested() {
         std::thread::park();
     }
 }
 
-/// Interrupts the commands that are changing labs. Waits until they have ended and no lab is being
-/// created.
+/// Sends SIGINT to the child commands in [`ACTING`]. Waits until they have ended and no cluster is
+/// being created, but at most for [`UNDO`].
 async fn interrupt_acting() {
     let acting = || ACTING.lock().unwrap_or_else(PoisonError::into_inner).clone();
     for pid in acting().iter().filter_map(|pid| i32::try_from(*pid).ok()) {
@@ -416,8 +419,8 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // If the timeout expires, continue: removing the labs also removes any changes that the
-    // commands did not undo.
+    // Continue after a timeout. The caller removes the clusters next, and with them any changes
+    // that the interrupted commands did not undo.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 

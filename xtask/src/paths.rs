@@ -6,7 +6,8 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-/// An error with an exit code. The process exits with this code if this error is the root cause.
+/// An error with an exit code. If the root cause of a failed command is an `Exit`, the process
+/// exits with its code.
 #[derive(Debug)]
 pub(crate) struct Exit {
     code: u8,
@@ -58,9 +59,9 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// Returns a `cargo` command. A parent cargo process sets environment variables for this package,
-/// and the returned command does not inherit them. The build script of the `ring` crate reads these
-/// variables. If they were passed on, cargo would rebuild `ring` and all packages that use it.
+/// Returns a `cargo` command without the `CARGO_PKG_*` and `CARGO_MANIFEST_*` variables that a
+/// parent cargo has set. The build script of the `ring` crate reads these variables. If they were
+/// passed on, cargo would rebuild `ring` and all packages that use it.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     for (name, _) in std::env::vars_os() {

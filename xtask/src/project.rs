@@ -26,13 +26,13 @@ pub(crate) const STATE: &str = "/var/lib/quorate";
 /// The agent's socket in a node.
 pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 
-/// The image of nodes. The name is fully qualified, because Podman looks up short names in
-/// registries.
+/// The name of the container image for nodes. It is fully qualified, because Podman looks up short
+/// names in registries.
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The image of helpers that change a node's network.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
-/// The image name under which the local engine stores the programs of its nodes. This engine runs
-/// nodes as plain processes.
+/// The image name for the local engine, which runs nodes without containers. In that engine, an
+/// "image" is a folder with copies of the programs that the nodes run.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
 /// The text that starts the header of a chapter.
@@ -40,7 +40,7 @@ pub(crate) const CHAPTER_HEADER: &str = "<!-- quorate:";
 /// The default redaction rules, used if a book defines none.
 pub(crate) const REDACTIONS: &str = include_str!("../../book/redactions.toml");
 
-/// Makes a path in a node relative to the node's root directory.
+/// Removes the leading `/` from an absolute path in a node.
 pub(crate) const fn from_root(path: &'static str) -> &'static str {
     path.split_at(1).1
 }

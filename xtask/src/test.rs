@@ -75,8 +75,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // Use a separate temporary directory. Other tests run agents that watch directories. A file
-    // change in such a directory wakes the agent, and some tests count these wake-ups.
+    // Give these tests their own temporary directories. Some other tests count how often an agent
+    // wakes up. Those agents watch directories, and would wake whenever a file changed in a shared
+    // directory.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -116,7 +117,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
-/// If a kind of test cannot run, its entry is an `Err` with a row for the results table.
+///
+/// Returns one result for each kind. `Err` means that the tests could not run, for example without
+/// a container engine. It holds the row to show in the results table.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,
@@ -186,7 +189,7 @@ enum Agent {
     WithTests,
     /// The optimised agent, while it is being built. Dropping the runtime stops the build.
     Building(tokio::runtime::Runtime, tokio::task::JoinHandle<anyhow::Result<PathBuf>>),
-    /// The optimised agent after its build, or an agent that the user selected.
+    /// The path of an agent binary: the finished optimised build, or the user's choice.
     Given(PathBuf),
 }
 
@@ -372,7 +375,8 @@ fn follow(
     if ended.has_hung {
         let minutes = max_silence.as_secs() / 60;
         output.line(&format!("the tests printed nothing for {minutes} minutes"));
-        // The killed program cannot print its last lines, so print and count them here.
+        // The program was killed before it printed its results. Generate lines that report the
+        // unfinished tests as failed, and print and count these lines.
         for line in progress.missing_lines() {
             output.line(&line);
             tally.line(&line);
@@ -443,11 +447,10 @@ struct Tally {
 
 /// The variable that sets how many tests of a program run at once.
 const THREADS: &str = "RUST_TEST_THREADS";
-/// The minimum number of tests to run in parallel, for kinds of tests that spend most of their time
-/// waiting.
+/// Tests that mostly wait run on at least this many threads, even on a machine with few processors.
 const MIN_WAITING: usize = 4;
 
-/// With more failures than this, there is no second attempt.
+/// Failed tests are run a second time only if there are at most this many.
 const MAX_REPEATED: usize = 3;
 
 impl Tally {

@@ -107,8 +107,8 @@ fn check_texts(texts: &[Text], files: &[String]) -> Vec<Finding> {
     found
 }
 
-/// Parses the Rust files. A file counts as test code if its parent module declares it only for
-/// tests.
+/// Parses the Rust files. A file is treated as test code if its `mod` declaration has
+/// `#[cfg(test)]`.
 fn parse(texts: &[Text], found: &mut Vec<Finding>) -> Vec<Source> {
     let mut sources = Vec::new();
     // Skips generated files.

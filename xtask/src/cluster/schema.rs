@@ -12,8 +12,8 @@ use crate::paths::Exit;
 const VERBS: [&str; 9] =
     ["cuts", "exec", "faults", "heal", "ls", "plan", "snapshot", "status", "unchanged"];
 
-/// `cluster schema`: prints the schema of a command, or of all commands. With `check`, it reads
-/// JSON from standard input, one value per line, and checks it.
+/// `cluster schema`: prints the schema of a command, or of all commands. With `check`, validates
+/// the JSON on standard input instead, one value per line.
 ///
 /// # Errors
 /// The command does not exist, or the JSON does not match. The error names the path of the
@@ -143,8 +143,8 @@ fn whole(properties: &[(&str, Value)]) -> Value {
     schema
 }
 
-/// The schema of an output object that holds a list in its property `name`. The object also has a
-/// `cluster` property, unless it lists clusters.
+/// The schema of an output object that holds a list in its property `name`. Except for the list of
+/// clusters, each such object also has a `cluster` property.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

@@ -32,7 +32,7 @@ pub(crate) struct Terminal {
 }
 
 impl Engine {
-    /// Runs a command on this process's own terminal if nodes are plain processes. Returns `None`
+    /// With the local engine, runs a command directly on the toolkit's own terminal. Returns `None`
     /// for containers, which need [`Engine::terminal`].
     pub(crate) async fn interact(&self, id: &str, request: &ExecRequest) -> Option<Answer<i64>> {
         match &self.backend {

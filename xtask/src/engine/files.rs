@@ -18,7 +18,8 @@ pub(crate) struct FileEntry {
 }
 
 impl Engine {
-    /// Copies files into an existing folder of a container. The container may be stopped.
+    /// Copies files into an existing folder of a container. This also works for a stopped
+    /// container.
     pub(crate) async fn upload(&self, id: &str, folder: &str, entries: &[FileEntry]) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

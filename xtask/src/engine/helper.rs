@@ -13,7 +13,7 @@ const PROBES: &str = "NET_RAW";
 /// Memory limit of a helper. A helper runs only a shell and a few small programs.
 const MEMORY: i64 = 32 << 20;
 
-/// A helper to run.
+/// The settings of a helper: a short-lived container that runs a script in a node's network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HelperSpec {
     /// Tag of the image.
@@ -75,8 +75,8 @@ impl Engine {
 
     async fn help_out(&self, id: &str) -> Answer<(i64, Vec<String>)> {
         self.power(id, Power::Start).await?;
-        // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
-        // container has ended in that case too.
+        // Wait until the container has ended, and ignore the result. `wait_container` reports a
+        // non-zero exit code as an error, but the exit code is read below.
         if let Backend::Docker(docker) = &self.backend {
             let _ended =
                 docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;

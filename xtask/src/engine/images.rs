@@ -10,7 +10,8 @@ use super::objects::{gone, labels};
 use super::{Answer, Backend, Engine, EngineError, Image, Labels, Trouble};
 
 impl Engine {
-    /// Stores the programs of local nodes under a tag.
+    /// Creates an image for the local engine, which runs nodes without containers. Such an image is
+    /// a folder with copies of the programs. The parameter `tag` is the image's name.
     pub(crate) fn store_programs(
         &self,
         tag: &str,
@@ -40,8 +41,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Tags an image, even if it already has this tag. The engine records when an image was last
-    /// tagged, but not when it was loaded.
+    /// Tags an image. Even if the image already has this tag, the call updates the time of its last
+    /// tagging. `cluster gc` needs that time to find old images, because the engine does not record
+    /// when an image was loaded.
     pub(crate) async fn tag_image(&self, image: &str, repository: &str, tag: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -1,9 +1,9 @@
 //! Wraps the API of a container engine (Docker or Podman) in simple types. `local` implements the
 //! same API with nodes that are plain processes.
 //!
-//! Only this module uses bollard. Errors are distinguished by status code, never by text. Requests
-//! use only fields that exist in API version 1.41. bollard 0.21 sends no API version, so each
-//! engine uses its own newest API version.
+//! Only this module uses bollard. Errors are distinguished by status code, never by text. bollard
+//! 0.21 does not ask for an API version, so each engine uses the newest one that it has. To work
+//! with older engines too, requests use only fields that exist in version 1.41.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -235,7 +235,7 @@ pub(crate) struct ContainerSpec {
     pub(crate) network: String,
     /// The container's fixed address in the network.
     pub(crate) address: String,
-    /// A container port and the host port that it is published on. The host port is on the loopback
+    /// The port to publish, as (container port, host port). The host port is on the loopback
     /// address.
     pub(crate) publish: Option<(u16, u16)>,
     /// The name of a volume, and its mount point in the container.

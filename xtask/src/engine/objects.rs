@@ -12,7 +12,7 @@ use super::{
 
 /// Maximum number of processes in a node. It is enough for etcd, the agent and a shell.
 const PIDS: i64 = 200;
-/// Size and number of log files for each node, so that its logs cannot fill the disk.
+/// Limits the size and number of each node's log files, so that they cannot fill the disk.
 const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "5m"), ("max-file", "2")];
 
 /// How a container ended.
@@ -173,8 +173,8 @@ impl Engine {
         }))
     }
 
-    /// The pid of a running container's main process on this machine. 0 if the container does not
-    /// run or runs on another machine.
+    /// The pid of a container's main process, as the container engine reports it. Returns 0 for a
+    /// stopped container. If the engine runs on another machine, the pid means nothing here.
     pub(crate) async fn process(&self, id: &str) -> Answer<u32> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -1,10 +1,12 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! By default, nodes run the debug build of the agent. The debug build saves minutes, because it
-//! reuses the toolkit's compiled libraries. If an up-to-date optimised build exists, nodes run that
-//! build instead. The commands `test`, `package` and `bench` build the optimised agent. This module
-//! runs cargo only if a source file has changed since the last build in this checkout. Cargo then
-//! decides what to rebuild.
+//! By default, nodes run the debug version of the agent. It shares its libraries with the toolkit,
+//! so they are already compiled, which saves minutes. If an up-to-date optimised agent exists,
+//! nodes run that one instead. The commands `test`, `package` and `bench` build the optimised
+//! agent.
+//!
+//! Cargo is started only if a source file has changed since the last build in this checkout. Cargo
+//! then decides what to rebuild.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -16,8 +18,8 @@ use super::sources::Given;
 use super::stamp::{self, Seen};
 use crate::paths::{self, Exit};
 
-/// The command that builds the debug agent. `--workspace` selects the same Cargo features as for
-/// the toolkit, so that libraries are compiled only once.
+/// The command that builds the debug agent. The toolkit is built with `--workspace` too. Both
+/// builds thus use the same Cargo features, and libraries are compiled only once.
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };
@@ -45,11 +47,11 @@ struct Program {
     memory: &'static str,
 }
 
-/// The state of a program and its sources after the last successful build.
+/// The metadata of a binary and of its source files after the last successful build.
 #[derive(Serialize, Deserialize)]
 struct Memory {
-    /// The checkout that was built. It is recorded because a target folder may be copied to another
-    /// checkout with other sources.
+    /// The checkout that was built. If the target folder is copied to another checkout, this path
+    /// reveals that the binary was built from other sources.
     root: PathBuf,
     /// The size and time stamps of each source file and of the program.
     files: Vec<Seen>,
@@ -72,8 +74,8 @@ impl Memory {
     }
 }
 
-/// Returns the agent that the user specified, or else a built agent that is up to date. `None` if a
-/// build is needed.
+/// Returns the path of the agent binary: the user's choice, or else an up-to-date build. `None` if
+/// a build is needed.
 pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     if let Some(path) = &given.agent {
         return Some(path.clone());

@@ -13,7 +13,7 @@ use super::sources::{self, fetched};
 /// The package names in Debian 11 to 13, and in Ubuntu from 20.04.
 const PACKAGES: [&str; 3] = ["etcd-server", "etcd-client", "busybox-static"];
 
-/// Debian's releases with different versions of etcd: 3.4, an early 3.5 and the current 3.5.
+/// Three Debian releases. In this order, they ship etcd 3.4, an early 3.5 and the current 3.5.
 pub(crate) const SUITES: [&str; 3] = ["bookworm", "trixie", "sid"];
 
 /// The file that describes this machine's package sources for Debian.
@@ -43,7 +43,8 @@ pub(crate) async fn etcd_of_release(suite: &str) -> Result<PathBuf, String> {
     Ok(etcd)
 }
 
-/// Returns the first entry of the apt sources `all`, with its release replaced by `suite`.
+/// Takes the text of an apt sources file. Returns its first entry, with the release replaced by
+/// `suite`.
 fn lists_of(suite: &str, all: &str) -> String {
     let first = all.lines().take_while(|line| !line.trim().is_empty());
     let line = |line: &str| match line.starts_with("Suites:") {
@@ -115,8 +116,7 @@ async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), Str
         .args(["-o", &format!("Dir::State::status={}", work.join("status").display())])
         .args(["-o", &format!("Dir::Cache={}", work.join("cache").display())])
         // Do not let apt switch to its sandbox user, because that user cannot read the toolkit's
-        // temporary folder. Skipping the switch is safe, because the folder contains nothing that
-        // needs protection.
+        // temporary folder. apt then downloads with the rights of the current user.
         .args(["-o", "APT::Sandbox::User="])
         .args(arguments)
         .current_dir(work.join("debs"));

@@ -33,10 +33,11 @@ const TEXTS: [(&str, &str); 6] = [
 /// Before version 2.34, glibc loads these libraries at run time to resolve names. The libraries are
 /// included if they exist.
 const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
-/// If glibc contains this version symbol, it resolves names without other libraries.
+/// The symbol version that identifies glibc 2.34 or later. Such a glibc can look up host names
+/// without other libraries.
 const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
 
-/// Collects all files. `given` must name all programs.
+/// Collects all files. The parameter `given` must hold the path of every program.
 ///
 /// # Errors
 /// A program cannot be read or is not built for the nodes' architecture, or a library is missing.

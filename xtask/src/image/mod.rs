@@ -131,8 +131,9 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
 pub(crate) enum Planned {
     /// Nothing has to be built or fetched for the image.
     Known(Prepared),
-    /// The steps that must run before the image's key is known. Each text completes a line that
-    /// starts with "would", such as "would build the agent".
+    /// The image's digest cannot be computed yet, because programs must be fetched or built first.
+    /// Each string describes one such step, such as "build the agent". The caller prints "would" in
+    /// front.
     Unknown(Vec<String>),
 }
 

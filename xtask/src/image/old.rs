@@ -8,13 +8,13 @@ use super::archive::IMAGE_KEY;
 use crate::engine::{Answer, Container, Engine, Image};
 use crate::project::{LOCAL_IMAGE, NODE_IMAGE, TOOLS_IMAGE};
 
-/// Number of unused images that are kept: the current one and the one before.
+/// Number of images that are kept although no container uses them: the newest and the one before.
 const KEPT: usize = 2;
 /// The names that quorate gives to images.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
-/// Tags of the node images that no container uses. The newest [`KEPT`] of these images are left
-/// out.
+/// Returns the tags of the images that can be removed: node images that no container uses. The
+/// newest unused images are spared; [`KEPT`] says how many.
 ///
 /// # Errors
 /// The engine fails to list its images or containers.

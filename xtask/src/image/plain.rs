@@ -14,8 +14,8 @@ use crate::ui::Ui;
 /// The file that caches the digest of the programs.
 const KEY: &str = "plain.json";
 
-/// Finds the programs, downloads or builds missing ones, and computes their digest. The programs
-/// are read only if they have changed.
+/// Finds the programs, downloads or builds missing ones, and computes their digest. If no program
+/// has changed, the stored digest is reused.
 pub(super) async fn prepare(given: &Given, ui: &Ui) -> anyhow::Result<Prepared> {
     let mut given = given.clone();
     let etcd = super::etcd_of(&given, ui).await?;

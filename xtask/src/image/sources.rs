@@ -119,7 +119,8 @@ fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     let mut file = std::fs::File::open(path).map_err(cannot)?;
     let mut bytes = Vec::new();
     if program != "busybox" {
-        // Allocated on the heap, because the ELF parser needs aligned bytes.
+        // The ELF parser needs aligned bytes. A `Vec` gets them from the allocator, but a byte
+        // array on the stack could start at any address.
         let mut head = vec![0; 64];
         let length = file.read(&mut head).map_err(cannot)?;
         return elf::machine(path, &head[..length], arch);

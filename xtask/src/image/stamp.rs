@@ -1,5 +1,6 @@
-//! Remembers the inputs of the last image, so that an unchanged image is recognised without reading
-//! its files. If this record is wrong or missing, the files are read again.
+//! Remembers which files went into the last image, with their metadata. An unchanged image is then
+//! recognised without reading these files. If this record is wrong or missing, the files are read
+//! again.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ pub(crate) fn look(path: &Path) -> Option<Seen> {
     Some(Seen { path: path.to_owned(), length: data.len(), changed, touched })
 }
 
-/// Whether no file has changed.
+/// Whether all of these files are unchanged. Returns `false` for an empty list.
 pub(crate) fn unchanged(seen: &[Seen]) -> bool {
     !seen.is_empty() && seen.iter().all(|before| look(&before.path).as_ref() == Some(before))
 }
@@ -57,7 +58,7 @@ pub(crate) fn read<T: for<'a> Deserialize<'a>>(name: &str) -> Option<T> {
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Writes a record to the target folder. If this fails, later runs only take longer.
+/// Writes a record to the target folder. Ignores errors, because the record is only a cache.
 pub(crate) fn write(name: &str, memory: &impl Serialize) {
     let written = std::fs::create_dir_all(folder()).and_then(|()| {
         let file = tempfile::NamedTempFile::new_in(folder())?;
@@ -67,8 +68,8 @@ pub(crate) fn write(name: &str, memory: &impl Serialize) {
     drop(written);
 }
 
-/// Returns the recorded key (digest) of the image with these programs, if no input file has
-/// changed.
+/// Returns the digest of the last image, if that digest is still valid. The image must have been
+/// built from the same programs for the same architecture, and all input files must be unchanged.
 pub(crate) fn recall(given: &Given, arch: &str) -> Option<String> {
     let memory: Memory = read("image.json")?;
     let same = memory.programs == programs(given) && memory.arch == arch;

@@ -15,10 +15,12 @@ use crate::project::TOOLS_IMAGE;
 /// Folders with system programs. A user's `PATH` may not include these folders.
 const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
-/// Loads the helper image into the container engine and returns its tag. If the engine already has
-/// the image, the function needs only a few `stat` calls and one request. If `late` is set, the
-/// image also contains `netshim`, which delays packets. `netshim` builds only on Linux. On other
-/// systems, delays need a kernel with `netem`.
+/// Loads the image for helper containers into the container engine, and returns its tag. This is
+/// quick if the engine already has the image.
+///
+/// Set the parameter `late` if the helper must delay packets. The image then also contains
+/// `netshim`. That program builds only on Linux, so on other systems, delays need a kernel with
+/// `netem`.
 ///
 /// # Errors
 /// A program is missing or built for another architecture, or `netshim` does not build.

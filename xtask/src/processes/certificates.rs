@@ -24,13 +24,13 @@ impl Certificates {
     /// The file names of the two certificates and the key in an agent's `tls` folder.
     pub(crate) const NAMES: [&str; 3] = ["authority.crt", "host.crt", "host.key"];
 
-    /// The paths of the files in `folder`, with the names in [`Self::NAMES`].
+    /// Builds the three paths by joining `folder` with each of [`Self::NAMES`].
     pub(crate) fn in_folder(folder: &Path) -> Certificates {
         let [authority, cert, key] = Certificates::NAMES.map(|name| folder.join(name));
         Certificates { authority, cert, key }
     }
 
-    /// Creates a CA and one certificate for all hosts of this machine.
+    /// Creates a CA and a single certificate for localhost, which all hosts share.
     pub(crate) fn create(folder: &Path) -> anyhow::Result<Certificates> {
         let mut own = CertificateParams::new(Vec::<String>::new())?;
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

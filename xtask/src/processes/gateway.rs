@@ -33,7 +33,7 @@ enum Address {
 }
 
 impl Gateway {
-    /// A client for a member's UNIX socket, which needs no certificates.
+    /// A client for a member's UNIX socket. The connection needs no certificates.
     pub(crate) fn socket(path: &Path) -> Gateway {
         Gateway { address: Address::Socket(path.to_owned()) }
     }

@@ -18,14 +18,14 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// Time between two probes while agents form a cluster. More frequent probes would slow down the
-/// busiest etcd. That would distort the comparison, because the baseline script runs without these
-/// probes.
+/// Time between two probes while agents form a cluster. Benchmarks compare the agents' speed with
+/// [`script`], which runs without these probes. More frequent probes would slow down the busiest
+/// etcd, and make the agents look slower than they are.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;
 
-/// The programs of all hosts, and their settings.
+/// The programs and settings that all hosts use.
 #[derive(Clone)]
 pub(crate) struct Programs {
     /// The agent.
@@ -312,8 +312,8 @@ impl Drop for Host {
     }
 }
 
-/// Starts all agents at once and waits until `size` voters answer reads. The first agent creates
-/// the cluster.
+/// Starts all agents at once and waits until `size` voters respond to read requests. The first
+/// agent creates the cluster.
 pub(crate) fn form(
     programs: &Programs,
     hosts: &mut [Host],
@@ -338,9 +338,9 @@ pub(crate) fn serving(hosts: &[Host]) -> usize {
     hosts.iter().filter(|host| host.gateway().serves(SOON)).count()
 }
 
-/// The baseline script, which forms a cluster without agents. It starts one etcd. Each further
-/// voter is then added as a learner, started and promoted. The remaining hosts act as minimal
-/// clients, which only watch keys.
+/// Forms a plain etcd cluster, as a script would. Benchmarks use this as the baseline for the
+/// agents. The function starts one etcd. Each further voter is then added as a learner, started and
+/// promoted. The remaining hosts act as minimal clients, which only watch keys.
 pub(crate) fn script(
     programs: &Programs,
     hosts: &mut [Host],

@@ -104,8 +104,9 @@ fn send(process: u32, signal: Signal) -> anyhow::Result<()> {
         .with_context(|| format!("cannot send {signal} to process {process}"))
 }
 
-/// A free port outside the ephemeral range. Inside that range, a client that keeps retrying a
-/// closed port may connect to itself.
+/// A free port outside the ephemeral range. Suppose a client keeps retrying a closed port inside
+/// that range. The kernel may pick the same port as the source port, and the client then connects
+/// to itself.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {

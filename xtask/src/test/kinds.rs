@@ -16,10 +16,10 @@ pub(super) struct Kind {
     pub(super) engine: bool,
     /// Whether the tests get the path of an etcd program in `QUORATE_ETCD`.
     pub(super) etcd: bool,
-    /// Whether the tests mostly wait for clusters. If so, more tests run at once than there are
-    /// processors.
+    /// Whether the tests mostly wait for clusters. If so, they may run on more threads than the
+    /// machine has processors.
     pub(super) waits: bool,
-    /// The lane of this kind of tests. The lane determines which other tests run at the same time.
+    /// The group in which these tests run. Tests in different groups can run at the same time.
     pub(super) lane: Lane,
     /// Whether property tests are counted in a separate row.
     pub(super) properties: bool,
@@ -29,7 +29,8 @@ pub(super) struct Kind {
     pub(super) suite: Option<&'static str>,
 }
 
-/// A group of kinds. The kinds of a lane run one after another, and the lanes run in parallel.
+/// A queue of tests. Each [`Kind`] belongs to one queue. Within a queue, one `Kind` runs after the
+/// other, and the queues run in parallel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     /// CPU-bound tests, which run at a lower priority.
@@ -42,7 +43,7 @@ pub(super) enum Lane {
     Alone,
 }
 
-/// How to run a kind of tests.
+/// How to run the tests of one [`Kind`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Runner {
     /// Runs test programs, one after another.
@@ -67,14 +68,14 @@ const IN_PARALLEL: &str = "--test-threads=3";
 /// The name filter for the container tests that measure times and disk usage.
 const MEASURE: &str = "figures::";
 
-/// Test programs that mostly wait for clusters.
+/// The test programs that mostly wait for clusters.
 const WAIT: [&str; 6] = ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
 
 /// CPU-bound test programs, besides the unit tests.
 const COMPUTE: [&str; 5] = ["membership", "schema", "simulation", "templates", "yaml"];
 
-/// Returns all kinds in the order in which they run, starting with the fastest. The first package
-/// in `programs` must be the agent's package.
+/// Returns every [`Kind`] of test in the order in which they run, starting with the fastest. The
+/// first package in `programs` must be the agent's package.
 pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
     let agent = programs.first().map(|one| &one.folder);
     let (agents, others): (Vec<_>, Vec<_>) =
@@ -105,8 +106,9 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
             ..tests("containers", others.clone(), &[IN_PARALLEL, NEEDS_ENGINE, "--skip", MEASURE])
         },
         Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
-        // Retry failures, because a busy machine can delay a cluster. A failed test is rerun alone.
-        // If it then passes, it counts as passed, but the table names it as retried.
+        // With `--again`, a failed test is rerun alone, because a busy machine can slow a cluster
+        // down. A test that passes the second time counts as passed. The results table marks that
+        // test as retried.
         xtask("examples", &["examples", "run", "--again"]),
         xtask("book", &["book", "verify", "--again"]),
     ]);

@@ -19,9 +19,11 @@ impl std::ops::AddAssign for Counts {
     }
 }
 
-/// Reads a summary line. The line comes from libtest (`test result: ok. 3 passed; 0 failed; …`),
-/// from the toolkit (`3 passed, 0 failed`), or from checking the command blocks of examples and
-/// book chapters (`1 of 9 blocks drifted, 8 matched, …`).
+/// Parses a summary line in one of three formats:
+///
+/// - libtest: `test result: ok. 3 passed; 0 failed; …`
+/// - The toolkit: `3 passed, 0 failed`
+/// - Examples and book chapters: `1 of 9 blocks drifted, 8 matched, …`
 pub(super) fn counts_of_line(line: &str) -> Option<Counts> {
     let line = line.trim();
     if let Some(rest) = line.strip_prefix("test result: ") {
@@ -90,8 +92,8 @@ impl Progress {
         }
     }
 
-    /// Treats every test without a result as failed, and returns the lines that the program would
-    /// have printed.
+    /// Generates the result lines for a test program that was killed. Every test without a result
+    /// is reported as failed.
     pub(super) fn missing_lines(&self) -> Vec<String> {
         let Some(announced) = self.announced else { return Vec::new() };
         let passed = self.finished.passed;

@@ -36,7 +36,7 @@ enum Event {
 }
 
 /// Runs the program and passes each line of its output to `on_line`. If the program stays silent
-/// for longer than `max_silence`, it is killed together with its processes.
+/// for longer than `max_silence`, it is killed together with the processes that it started.
 pub(super) fn run(
     command: &mut Command,
     max_silence: Duration,
@@ -91,7 +91,8 @@ fn target(pid: &str, fd: i32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/fd/{fd}")).ok()
 }
 
-/// Kills the processes that have this mark and that `select` accepts. Returns their command lines.
+/// Kills each process whose environment variable [`MARK`] has the value `mark`, if `select` returns
+/// `true` for its pid. Returns the command lines of the killed processes.
 fn kill_marked(mark: &str, select: impl Fn(&str) -> bool) -> Vec<String> {
     let variable = format!("{MARK}={mark}");
     let kill_if_marked = |entry: fs::DirEntry| {

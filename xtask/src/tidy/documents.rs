@@ -31,8 +31,9 @@ impl Paths {
         self.all.contains(path.trim_end_matches('/'))
     }
 
-    /// Whether a word in backticks is a path. A path starts with the name of an entry in the root
-    /// folder, and is not a pattern.
+    /// Whether a word in backticks should be checked as a path. That is the case if its first
+    /// component exists in the repository's root, or if it names a `.md` or `.toml` file. Patterns
+    /// are skipped.
     fn means_a_path(&self, word: &str) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
         if word.is_empty() || !word.chars().all(plain) {

@@ -1,5 +1,6 @@
-//! Compares the tables of `ARCHITECTURE.md` with the source. The tables list which modules each
-//! module may use, and which modules may use a library.
+//! Checks the source against the dependency rules in `ARCHITECTURE.md`. That page has a table row
+//! for each module, with the other modules that it may use. Another table says where each library
+//! may be used.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,8 @@ pub(super) struct Row {
 
 impl Tables {
     /// Returns the table of modules for the crate that contains `path`: the agent or the toolkit.
-    /// Also returns the prefix that [`Tables::owners`] puts before that crate's module names.
+    /// The second value is `"xtask "` for the toolkit and empty for the agent. Put it before a
+    /// module name to compare that name with the entries of [`Tables::owners`].
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }
@@ -96,7 +98,8 @@ fn owner<'a>(rows: &'a Rows, module: &[String]) -> Option<(&'a str, &'a Row)> {
     })
 }
 
-/// Reports rows without a module, modules without a row, and circular dependencies.
+/// Checks the tables in `ARCHITECTURE.md`. Finds rows without a module, modules without a row, and
+/// circular dependencies.
 pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (rows, prefix) in [(&tables.agent, "src/"), (&tables.xtask, "xtask/src/")] {
@@ -155,7 +158,7 @@ fn circle(rows: &Rows) -> Option<Vec<String>> {
     (!left.is_empty()).then(|| left.into_keys().cloned().collect())
 }
 
-/// Reports each use of a module or library that the file's row does not allow.
+/// Reports each use of a module or library that `ARCHITECTURE.md` does not allow for this file.
 pub(super) fn check_uses(tables: &Tables, source: &Source) -> Vec<Finding> {
     let (rows, prefix) = tables.rows_of(&source.path);
     let Some((name, row)) = tables.row_of(source) else { return Vec::new() };

@@ -7,8 +7,8 @@ use syn::visit::{self, Visit};
 use super::finding::Finding;
 use super::source::Source;
 
-/// A pure module must not use a Rust path that starts with one of these prefixes, or that ends with
-/// one of [`ENDS`].
+/// Prefixes of the Rust paths that are forbidden in pure modules, which must be free of I/O, clocks
+/// and randomness. [`ENDS`] lists the forbidden suffixes.
 const BEGINNINGS: [&[&str]; 9] = [
     &["tokio"],
     &["tokio_util"],

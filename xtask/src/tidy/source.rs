@@ -146,7 +146,7 @@ fn attributes_of(item: &syn::Item) -> &[syn::Attribute] {
     }
 }
 
-/// Finds the lines of test items.
+/// Finds the line ranges of items that are marked `#[test]` or `#[cfg(test)]`.
 #[derive(Default)]
 struct TestLines {
     found: Vec<RangeInclusive<usize>>,
@@ -211,7 +211,7 @@ impl Names {
         }
     }
 
-    /// Finds paths in a macro's arguments, where they are identifiers separated by `::`.
+    /// Finds paths in a macro's unparsed arguments, by looking for identifiers separated by `::`.
     fn note_tokens(&mut self, tokens: TokenStream) {
         let trees: Vec<TokenTree> = tokens.into_iter().collect();
         let mut at = 0;

@@ -10,7 +10,7 @@ use super::source::Source;
 /// Maximum length of a line in characters.
 const COLUMNS: usize = 100;
 
-/// Checks the rules for a Rust file.
+/// Checks a Rust file against this module's rules.
 pub(super) fn check(source: &Source) -> Vec<Finding> {
     let mut found = Vec::new();
     if !source.text.starts_with("//! ") {

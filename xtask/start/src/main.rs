@@ -2,8 +2,8 @@
 //!
 //! This program has no dependencies, so that cargo builds it within a second. Before the toolkit's
 //! first build, this program prints what it will build and how long that takes. The toolkit and the
-//! agent are always built with the Cargo features of the whole workspace, so that every library is
-//! compiled once.
+//! agent are always built with the Cargo features of the whole workspace. With different features,
+//! cargo would compile their shared libraries twice.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -14,7 +14,8 @@ use std::process::{Command, ExitCode};
 // `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-/// The subcommands that start agents. For these, the first build includes the agent.
+/// The subcommands that start agents. If the toolkit is not built yet, these subcommands build the
+/// agent along with it.
 const START_AGENTS: [&str; 5] = ["cluster", "examples", "book", "chaos", "test"];
 
 fn main() -> ExitCode {
@@ -59,9 +60,9 @@ struct Plan {
     message: Option<&'static str>,
 }
 
-/// Decides which programs to build. If the command starts agents, the first build includes both the
-/// toolkit and the agent. Building them together keeps all processors busy. On later runs, the
-/// toolkit builds the agent on demand.
+/// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
+/// demand. The exception is a subcommand that starts agents while neither program exists yet. Both
+/// are then built together, which keeps all processors busy.
 fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
     let help = |one: &OsString| one == "--help" || one == "-h";
     let starts_agents =
@@ -96,7 +97,8 @@ fn cargo() -> Command {
 }
 
 /// Removes the environment variables that the parent cargo set for this package. The build scripts
-/// of some libraries read these variables, so cargo would otherwise rebuild those libraries.
+/// of some libraries read these variables. If the variables were passed on, cargo would see changed
+/// values and rebuild those libraries.
 fn without_package(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();

@@ -88,8 +88,8 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // A partition adds routes to a node, and the container engine cannot reconnect a node with such
-    // routes. Create such a route, to test that the toolkit handles this case.
+    // A partition adds a blocking route to h3's routing table. While that route exists, the
+    // container engine cannot reconnect h3. Partition first, to test that the toolkit handles this.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");

@@ -34,7 +34,8 @@ fn engine_clusters_of_each_size_come_up_and_go_in_time() {
     demo.expect(0, &["up", "--nodes", "1", "--no-wait"]);
     demo.expect(0, &["down"]);
     let sizes = [("3", 5.0, 2.0), ("10", 10.0, 3.0), ("30", 25.0, 6.0)];
-    // Thirty nodes take almost a minute, so test that size only with `QUORATE_QUIET=1`.
+    // Thirty nodes take almost a minute. Test that size only if `QUORATE_QUIET=1` says that the
+    // machine is otherwise idle.
     for (nodes, seconds, gone) in &sizes[..if quiet() { 3 } else { 2 }] {
         let up = ["up", "--nodes", nodes, "--voters", "3", "--wait", "90s"];
         let text = bounded(&format!("{nodes} nodes up"), *seconds, || demo.expect(0, &up));

@@ -66,7 +66,8 @@ fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Str
     Ok((status, body.to_owned()))
 }
 
-/// Whether a container engine is available. Counts the skipped tests.
+/// Whether a container engine is available. Without one, prints that the test is skipped. Panics
+/// instead in CI or with `QUORATE_REQUIRE_ENGINE=1`.
 fn engine_there(test: &str) -> bool {
     static SKIPPED: AtomicUsize = AtomicUsize::new(0);
     if matches!(ask("GET", "/version", &Value::Null), Ok((200, _))) {
@@ -338,7 +339,7 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
     let image = all.filter(|c| c["Names"][0] == mine.as_str()).find_map(|c| c["Image"].as_str());
     let body = serde_json::json!({"Image": image.unwrap(), "Cmd": ["true"]});
     demo.expect(0, &["down"]);
-    // A container with a similar name that does not belong to this cluster.
+    // Create an unrelated container with a similar name. It must survive every clean-up.
     let other = format!("quorate-{}x-h1", demo.0);
     let path = format!("/containers/create?name={other}");
     assert_eq!(ask("POST", &path, &body).unwrap().0, 201);
@@ -393,8 +394,8 @@ fn engine_only_a_missing_node_is_created_again() {
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 204);
     let plan = demo.expect(0, &["up", "--plan"]);
     assert_eq!(plan.lines().count(), 1, "{plan}");
-    // Without `--no-wait`, `up` would wait until the cluster has declared h2's old etcd member
-    // dead. The cluster cannot replace that member sooner.
+    // Use `--no-wait`, because h2 takes long to become ready. The cluster must first declare h2's
+    // old etcd member dead, and can only then replace that member.
     demo.expect(0, &["up", "--no-wait"]);
     let after = ["h1", "h2", "h3"].map(started);
     assert_eq!((&after[0], &after[2]), (&before[0], &before[2]));

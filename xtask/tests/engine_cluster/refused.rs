@@ -209,8 +209,9 @@ fn engine_impossible_faults_change_nothing() {
         let output = command.env("PATH", path).output().unwrap();
         forget_new(&before.2);
         assert_eq!(output.status.code(), Some(7), "{output:?}");
-        // `ls` treats its arguments as file names, and usually reports a missing file. With some
-        // storage drivers, it reports instead that the name is too long. Accept that error too.
+        // In the last case, `ls` stands in for `nft` and treats the rule as a file name. Usually
+        // `ls` reports a missing file. On some container file systems, it reports instead that the
+        // name is too long. Accept that error too.
         let other = "error: loss is not possible here: /usr/sbin/nft: cannot access ";
         let printed = said(&output);
         // The first `delay` command in a checkout builds `netshim`. In that case, a message about

@@ -1,4 +1,4 @@
-//! `cluster status --watch` on a terminal of its own.
+//! Tests `cluster status --watch` on a pseudo-terminal.
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! The store of a cluster is saved to a file, and another cluster starts with it.
+//! Saves the store of a cluster to a snapshot file, and starts a second cluster from that file.
 
 use super::{Named, engine_there};
 

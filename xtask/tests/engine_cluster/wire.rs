@@ -1,5 +1,6 @@
-//! Checks the toolkit's requests to the container engine. A command with nothing to do must change
-//! nothing. All requests must work with the oldest supported engine.
+//! Checks the toolkit's requests to the container engine. If a command finds its work already done,
+//! it must send no request that changes anything. All requests must work with the oldest supported
+//! engine.
 //!
 //! All commands in these tests reach the engine through this module's proxy. The proxy rejects
 //! requests to a registry.
@@ -79,7 +80,7 @@ const KNOWN: [&str; 55] = [
     "Aliases",
 ];
 /// Fields that hold a map, such as the labels. The toolkit chooses the keys of these maps, so the
-/// keys are not API fields.
+/// keys are not checked against [`KNOWN`].
 const NAMES_OF_OURS: [&str; 5] =
     ["Labels", "EndpointsConfig", "PortBindings", "ExposedPorts", "Config"];
 

@@ -160,8 +160,8 @@ fn engine_rate_to_one_node_does_not_limit_others() {
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let text = demo.expect(0, &["rate", "h1", "--kbit", "512", "--to", "h2"]);
     assert!(text.contains("h1 sends 512 kbit/s at most to h2"), "{text}");
-    // The ping packet must exceed the burst size, because the rate-limited queue sends that many
-    // bytes without delay.
+    // The rate limit lets an initial burst of bytes through without delay. The ping packet must be
+    // larger than that burst.
     let ping = |node| format!("ping -c 1 -s 30000 -q {}", address(&demo, node));
     let time = |node| -> f64 {
         let text = meddle(&demo, "h1", &ping(node));

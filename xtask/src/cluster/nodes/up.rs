@@ -25,9 +25,9 @@ use crate::paths::Exit;
 use crate::project::TOKEN;
 use crate::ui::{Phase, Ui};
 
-/// How often each node's agent is queried while the cluster forms. Polling is necessary, because
-/// the agent's socket is inside the node. Each query runs one command in the node and takes about
-/// 65 ms. Querying three nodes five times a second needs much less than one core.
+/// How often each node's agent is queried while the cluster forms. The toolkit cannot wait on the
+/// agent's socket, which is inside the node, so it polls. Each query runs one command in the node
+/// and takes about 65 ms. Querying three nodes five times a second needs much less than one core.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// An error message shows this many lines from the end of a node's log.
 const LAST_LINES: usize = 12;
@@ -145,8 +145,7 @@ async fn make(
             Ok(made)
         }
         Err(failure) if manner.keep_on_failure => {
-            // Mark the cluster as complete, or the next `gc` would remove the cluster as a
-            // leftover.
+            // Mark the cluster as complete, so that the next `gc` does not remove it as a leftover.
             run.marker().await?;
             Err(failure)
         }
@@ -202,8 +201,8 @@ impl<'a> Run<'a> {
             && founded
             && !spares.is_empty()
         {
-            // The first nodes to join become voters. Start the nodes that are meant as spares only
-            // after all voters have joined. This way, the same nodes become voters in each run.
+            // The first nodes to join become voters. So wait until all voters have joined, and then
+            // start the spares. This way, the same nodes become voters in each run.
             self.ready(wait, &Goal::All, &Ui::new(true, true)).await?;
         }
         self.nodes(&spares, &place, listed, steps, &phase).await?;
@@ -340,8 +339,9 @@ impl<'a> Run<'a> {
         }
         let id = match self.engine.create_container(&spec).await {
             Ok(id) => id,
-            // The cluster's lock applies only to this user's processes, so another user may be
-            // running `up` with the same cluster name.
+            // A container of this name has appeared although this process holds the cluster's lock.
+            // That can happen because the lock is per user: another user may be running `up` with
+            // the same cluster name.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 let text = format!(
                     "container {} was created by another program in the meantime. Wait, or use \
@@ -439,8 +439,8 @@ impl<'a> Run<'a> {
         Exit::error(Exit::TIMED_OUT, text)
     }
 
-    /// Writes the log of each node into a file of the folder. Skips logs that cannot be read or
-    /// written. Otherwise, an error about a log would hide why `up` failed.
+    /// Writes the log of each node into a file of the folder. Ignores errors, so that they do not
+    /// hide why `up` failed.
     async fn keep_logs(&self, folder: &Path) {
         let Ok(ours) = find::cluster(self.engine, &self.wanted.cluster).await else { return };
         if std::fs::create_dir_all(folder).is_err() {

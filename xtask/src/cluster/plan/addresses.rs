@@ -1,8 +1,10 @@
 //! Chooses the subnet and the published ports of a cluster.
 //!
+//! Each node has a static IP address, because etcd members store each other's addresses.
+//!
 //! By default, the search for a free subnet and free ports starts at a point that depends on the
 //! cluster's name. A recreated cluster therefore usually gets the same addresses, and two clusters
-//! rarely collide. Addresses are fixed because etcd members store each other's addresses.
+//! rarely collide.
 
 use super::names;
 
@@ -52,8 +54,8 @@ impl Place {
 pub(crate) struct Site {
     /// The subnet, or `None` for the first free one.
     pub(crate) subnet: Option<[u8; 3]>,
-    /// The base port: the client port of node n is published on this port plus n. `None` selects
-    /// the first free port range.
+    /// The base of the published ports: node n is reachable at base + n. `None` selects the first
+    /// free range.
     pub(crate) ports: Option<u16>,
 }
 

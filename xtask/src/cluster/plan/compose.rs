@@ -29,8 +29,8 @@ struct Preset {
     /// Whether nodes may change their own network settings. The toolkit does not manage Compose
     /// clusters, so users need this permission to inject network faults from inside a node.
     faults: bool,
-    /// The subnet and ports of the cluster. `cluster up` begins its search for a free subnet and
-    /// free ports at other values.
+    /// The subnet and ports of the cluster. The ports are below the range from which `cluster up`
+    /// chooses, so they do not collide with the ports of its clusters.
     place: Place,
 }
 

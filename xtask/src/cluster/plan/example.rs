@@ -16,7 +16,7 @@ pub(crate) struct Example {
     pub(crate) voters: u8,
     /// Whether and how agents run in the nodes before the example's first step.
     pub(crate) agent: Agent,
-    /// The initial files in the nodes.
+    /// The files that are copied into the nodes at the start.
     pub(crate) files: Vec<Placed>,
 }
 

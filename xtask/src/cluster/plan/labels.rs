@@ -19,14 +19,16 @@ pub(crate) const SPEC: &str = "dev.quorate.spec";
 pub(crate) use crate::image::IMAGE_KEY;
 /// The process that created the object, in the format of [`Owner::to_label`].
 pub(crate) const OWNER: &str = "dev.quorate.owner";
-/// Whether the cluster belongs to a user (`keep`) or is temporary (`book`); see [`Lease`].
+/// Who owns the cluster. The value `keep` means a user, and `book` means a chapter, an example or a
+/// test; see [`Lease`].
 pub(crate) const LEASE: &str = "dev.quorate.lease";
 /// When the object was created, in seconds of Unix time. The toolkit stores this time itself,
 /// because container engines report no usable creation time for networks and volumes.
 pub(crate) const MADE: &str = "dev.quorate.made";
 /// Network label: the first published port of the cluster.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
-/// Label of the network and of the marker volume: the number of nodes in the cluster.
+/// The number of nodes in the cluster. This label is on the network, and on the volume that marks
+/// the cluster as fully created.
 pub(crate) const NODES: &str = "dev.quorate.nodes";
 
 /// Label of a state volume: the cluster's subnet at the time when the volume was created.
@@ -37,26 +39,33 @@ pub(crate) const PERSIST: &str = "dev.quorate.persist";
 pub(crate) const VOTERS: &str = "dev.quorate.voters";
 /// Network label: the memory of each node in bytes.
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
-/// Network label: the processor time of each node, in billionths of a processor.
+/// The CPU limit of each node, in billionths of a processor. It is stored on the network.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// Label of a volume that records a network cut. [`NODE`] names the sending node, and this label
-/// names the peer that it cannot reach.
+/// The node that cannot be reached because of a network cut. The sending node is in [`NODE`]. Each
+/// cut is recorded as an empty volume with these labels.
 pub(crate) const PEER: &str = "dev.quorate.peer";
-/// Label of a volume that records a network cut: `drop`, `reject` or `unplug`.
+/// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. This label is on the empty
+/// volume that stands for the cut.
 pub(crate) const MODE: &str = "dev.quorate.mode";
-/// Label of a volume that records a loss, delay or rate limit: the strength of the fault, as
-/// numbers separated by spaces.
+/// The strength of a fault that degrades the network (packet loss, delay or rate limit). The value
+/// is a list of numbers, separated by spaces. This label is on the empty volume that stands for the
+/// fault.
 pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
-/// Label of helper containers. If the helper removes a node's network cuts when they expire, the
-/// value is that node's name. If the helper maintains or ends a fault (packet loss, delay or rate
-/// limit), the value is the node's name followed by `/wear`. Other helper containers have an empty
-/// value.
+/// The job of a helper container. For a helper of node h1, the value is:
+///
+/// - `h1` if the helper removes the node's network cuts when they expire.
+/// - `h1/wear` if the helper delays packets, or ends a loss, delay or rate fault when it expires.
+/// - Empty for any other helper.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
-/// `running`, `insecure`, `empty` or `manual`: whether the node's container runs an agent, and
-/// whether that agent uses TLS and a graph file.
+/// How the node's container runs an agent:
+///
+/// - `running`: with TLS and a graph file.
+/// - `insecure`: with a graph file, but without TLS.
+/// - `empty`: with TLS, but without a graph file.
+/// - `manual`: no agent runs until a user starts one.
 pub(crate) const AGENT: &str = "dev.quorate.agent";
 
 /// The current value of [`SCHEMA`].
@@ -87,7 +96,8 @@ impl Lease {
 /// machine has run or will run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Owner {
-    /// Boot id and pid namespace, because a pid is only unique within them.
+    /// The kernel's boot ID and the pid namespace. After a reboot or in another namespace, the same
+    /// pid means a different process.
     pub(crate) place: String,
     /// The pid of the process in its pid namespace.
     pub(crate) pid: u32,

@@ -23,8 +23,8 @@ pub(crate) enum Owned {
     Elsewhere,
 }
 
-/// The names of clusters that are left over. A cluster is removed as a whole. It is a leftover only
-/// if all of its objects are left over.
+/// The names of the clusters that `gc` may remove. A cluster is removed as a whole, so all of its
+/// objects must qualify; see [`left_over`].
 pub(crate) fn leftovers(
     listed: &Listed,
     now: u64,
@@ -35,8 +35,8 @@ pub(crate) fn leftovers(
     listed.clusters().into_iter().filter(left).collect()
 }
 
-/// Whether one cluster's objects are left over. A user's cluster ([`Lease::Keep`]) counts as a
-/// leftover only if `up` never finished creating it.
+/// Whether one cluster's objects are abandoned, so that `gc` may remove them. A user's cluster
+/// ([`Lease::Keep`]) qualifies only if `up` never finished creating it.
 pub(crate) fn left_over(
     ours: &Listed,
     now: u64,
@@ -79,8 +79,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// A cluster that consists of a network. If `finished` is set, it also has the volume that
-    /// marks a fully created cluster.
+    /// The listing of a minimal cluster: a network and no containers. If `finished` is set, the
+    /// listing also has the volume that marks a fully created cluster.
     fn listed(lease: Lease, finished: bool, made: u64) -> Listed {
         let wanted = Wanted { lease, ..wanted(1) };
         let labels = wanted.network(&PLACE, &owner(), made).labels;

@@ -39,16 +39,16 @@ impl Listed {
         }
     }
 
-    /// The objects that are removed together with the cluster. Only the nodes' state volumes are
-    /// left out.
+    /// Returns all objects except the volumes that hold the nodes' state. By default, those volumes
+    /// survive the removal of the cluster.
     pub(crate) fn without_state(&self) -> Listed {
         let mut listed = self.clone();
         listed.volumes.retain(|v| labels::get(&v.labels, labels::ROLE) != "state");
         listed
     }
 
-    /// The nodes with persistent state, and the addresses and ports that those nodes had. Call this
-    /// only on the result of [`Listed::of`].
+    /// The nodes that have a state volume, and the subnet and ports that are recorded on these
+    /// volumes. Call this only on one cluster's objects, as returned by [`Listed::of`].
     pub(crate) fn stored(&self) -> (Vec<String>, Option<Place>) {
         let state = |v: &&Volume| labels::get(&v.labels, labels::ROLE) == "state";
         let mut volumes: Vec<&Volume> = self.volumes.iter().filter(state).collect();
@@ -66,7 +66,7 @@ impl Listed {
         self.containers.is_empty() && self.networks.is_empty() && self.volumes.is_empty()
     }
 
-    /// Names of all clusters that occur in labels, sorted.
+    /// The sorted names of all clusters that the listed objects belong to.
     pub(crate) fn clusters(&self) -> Vec<String> {
         let labels = (self.containers.iter().map(|c| &c.labels))
             .chain(self.networks.iter().map(|n| &n.labels))
@@ -88,7 +88,8 @@ impl Listed {
         nodes
     }
 
-    /// The subnet and ports of the cluster. Call this only on the result of [`Listed::of`].
+    /// The subnet and ports of the cluster. Call this only on one cluster's objects, as returned by
+    /// [`Listed::of`].
     pub(crate) fn place(&self) -> Option<Place> {
         let network = self.networks.first()?;
         let subnet = network.subnets.iter().find_map(|cidr| addresses::subnet_of(cidr))?;
@@ -164,8 +165,8 @@ impl Conflict {
 /// Lists the steps that turn the existing objects into the requested cluster.
 ///
 /// # Errors
-/// An object outside the cluster has a name that the cluster needs, or the existing cluster has
-/// other settings. `up` changes nothing in that case.
+/// An unrelated container, network or volume has a name that the cluster needs. Or the cluster
+/// exists, and its settings differ from the request. In both cases, `up` changes nothing.
 pub(crate) fn plan(wanted: &Wanted, listed: &Listed) -> Result<Vec<Step>, Conflict> {
     if let Some(text) = foreign(wanted, listed) {
         return Err(Conflict::Foreign(text));
@@ -195,7 +196,7 @@ pub(crate) fn plan(wanted: &Wanted, listed: &Listed) -> Result<Vec<Step>, Confli
     Ok(steps)
 }
 
-/// Describes a step. The caller prints "would" before this text.
+/// Describes a step in words that can follow "would", such as "create network …".
 pub(crate) fn describe(step: &Step, wanted: &Wanted) -> String {
     let container = |number: &u8| names::container(&wanted.cluster, &names::node(*number));
     match step {
@@ -228,8 +229,8 @@ fn foreign(wanted: &Wanted, listed: &Listed) -> Option<String> {
     if listed.networks.iter().any(|n| n.name == name && not_ours(&n.labels)) {
         return Some(sentence("network", &name));
     }
-    // Docker 20.10 allows two networks with the same name, and containers could join either of
-    // them.
+    // Docker 20.10 allows two networks with the same name. Reject that, because the nodes could end
+    // up in different networks.
     if listed.networks.iter().filter(|n| n.name == name).count() > 1 {
         return Some(format!(
             "two networks are called {name}. Remove them: cargo xtask cluster down --name {}",

@@ -60,7 +60,7 @@ pub(crate) struct Wear {
     pub(crate) node: u8,
     /// The fault.
     pub(crate) kind: Kind,
-    /// The other nodes that the fault affects. Empty for all nodes.
+    /// The other nodes that the fault affects. An empty list means all nodes.
     pub(crate) peers: Vec<u8>,
     /// When the fault began, in seconds of Unix time.
     pub(crate) since: u64,
@@ -282,8 +282,8 @@ fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     )
 }
 
-/// The script that ends each of a node's faults when its time limit expires. A helper container
-/// runs the script. `None` if no fault of the node has a time limit.
+/// The script that ends a node's faults as they expire. A helper container runs the script. `None`
+/// if no fault of the node has a time limit.
 pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<String> {
     let mut ends: Vec<u64> =
         all.iter().filter(|wear| wear.node == node).filter_map(|wear| wear.until).collect();
@@ -313,8 +313,8 @@ pub(crate) fn probe(kind: Kind, address: &str) -> String {
     }
 }
 
-/// Size of a rate probe in bytes: [`BURST`], plus enough data to take [`RATE_PROBE_MS`] at this
-/// rate. The size is capped, because a packet cannot exceed 65507 bytes.
+/// Size of a rate probe in bytes: [`BURST`], plus the data that this rate lets through in
+/// [`RATE_PROBE_MS`] milliseconds. The size is capped, because a packet cannot exceed 65507 bytes.
 fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }

@@ -32,7 +32,7 @@ pub(crate) struct Node {
     pub(crate) managed: bool,
     /// Whether its agent was queried.
     pub(crate) asked: bool,
-    /// If the container has exited: its exit code, and whether it ran out of memory.
+    /// The container's exit code, and whether it ran out of memory. `None` if it has not exited.
     pub(crate) ended: Option<(i64, bool)>,
     /// Whether the OOM killer has killed a process in the node since the node started.
     pub(crate) starved: bool,
@@ -136,10 +136,11 @@ impl View {
         self.nodes.iter().filter(behind).map(|node| node.node.as_str()).collect()
     }
 
-    /// The number of voters that the cluster will reach. Agents keep this number odd, because an
-    /// even number does not improve the failure tolerance. If the desired size is even, one member
-    /// therefore stays a learner. The number of voters can still become even when members leave,
-    /// because agents do not demote a remaining voter to make the number odd.
+    /// The number of voters that the cluster will reach. Agents grow a cluster only to an odd size,
+    /// because an even size does not improve the failure tolerance. With a desired size of 4, the
+    /// result is therefore 3, and one member stays a learner. The exception is a cluster that
+    /// already has 4 voters, for example because a fifth has left. Agents do not demote a voter in
+    /// that case, so the result is 4.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -302,8 +303,8 @@ impl View {
 }
 
 impl Node {
-    /// Whether the node runs and its agent reports a role, a leader and a quorum. A node that is
-    /// not meant to have an agent only needs to run.
+    /// Whether the node is running and its agent has reported a role, a leader and a quorum. A node
+    /// that is not meant to have an agent only needs to run.
     pub(crate) fn healthy(&self) -> bool {
         let settled = ["voter", "learner", "volunteer", "client"].contains(&self.role().as_str());
         let runs = self.state == State::Running;

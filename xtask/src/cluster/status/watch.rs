@@ -1,5 +1,5 @@
-//! `cluster status --watch`: shows the status on the whole terminal until q or Ctrl-C. It also
-//! restores the terminal after errors, signals and panics.
+//! `cluster status --watch`: shows the status on the whole terminal until the user presses `q` or
+//! Ctrl-C. It also restores the terminal after errors, signals and panics.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
@@ -41,7 +41,7 @@ impl Drop for Screen {
 /// the last update. `plain` disables colours.
 ///
 /// # Errors
-/// The cluster does not exist at the start, or the terminal cannot be used.
+/// Fails if the cluster does not exist when the command starts, or if the terminal cannot be used.
 pub(crate) async fn watch(engine: &Engine, cluster: &str, plain: bool) -> anyhow::Result<ExitCode> {
     if plain {
         ratatui::crossterm::style::force_color_output(false);

@@ -162,7 +162,7 @@ impl Local {
             .collect())
     }
 
-    /// The volumes, which are records with labels.
+    /// Lists the volumes. In this engine, a volume is a JSON file with a name and labels.
     pub(crate) fn volumes(&self) -> Answer<Vec<Volume>> {
         let listed = self.all::<Marked>("volumes")?.into_iter();
         Ok(listed.map(|(_, v)| Volume { name: v.name, labels: v.labels }).collect())

@@ -39,7 +39,7 @@ fn read(text: &str) -> Option<Seen> {
     Some(Seen { state, parent, started })
 }
 
-/// All processes of the node with this folder, except the calling process.
+/// All processes of one node, except the calling process. `folder` identifies the node.
 pub(super) fn of(folder: &str) -> BTreeSet<u32> {
     let mark = format!("{MARK}={folder}");
     let mut all = Vec::new();

@@ -1,5 +1,5 @@
-//! Converts cuts (blocked connections between nodes) to volume labels and routes, and parses them
-//! back.
+//! Describes cuts: blocked connections between nodes. The toolkit records a cut in the labels of an
+//! empty volume, and applies the cut as a route. This module builds and parses both forms.
 //!
 //! A cut is a route on the sending node. If a packet is addressed to the peer, this route sends it
 //! to the loopback device. The packets get no answer, as on a dead line. Blackhole routes are not
@@ -46,8 +46,8 @@ impl Mode {
     }
 }
 
-/// A one-way network fault: `node` cannot send to `peer`. For an unplugged node, `node` and `peer`
-/// are equal.
+/// A one-way network fault: `node` cannot send to `peer`. An unplugged node is recorded with its
+/// own number in both fields.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cut {
     /// Number of the node that sends.
@@ -225,7 +225,8 @@ pub(crate) fn alone(
     Err(Exit::error(Exit::USAGE, text))
 }
 
-/// Whether a cut or an unplugged node blocks the traffic from `node` to `peer`.
+/// Whether any entry of `cuts` blocks the traffic from `node` to `peer`. The traffic is also
+/// blocked if either node is unplugged.
 pub(crate) fn parts(node: u8, peer: u8, cuts: &BTreeSet<Cut>) -> bool {
     let ends = [(node, peer), (node, node), (peer, peer)];
     node != peer && cuts.iter().any(|cut| ends.contains(&(cut.node, cut.peer)))
@@ -252,7 +253,7 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     lines.join("; ")
 }
 
-/// The script that ends a node's network cuts when their time is up. A helper container runs the
+/// The script that ends each cut of a node when that cut expires. A helper container runs the
 /// script. `None` if none of the node's cuts has an end time.
 pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> Option<String> {
     let mut timed: Vec<(u64, u8)> = (cuts.iter())
