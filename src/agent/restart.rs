@@ -1,8 +1,10 @@
 //! Restarts the agent in the same process with the same arguments. If the agent's binary was
 //! replaced, the new version starts.
 //!
-//! The etcd process ends before the restart. The system closes all open files during the restart. A
-//! requested recovery of the cluster also happens here, while no agent uses the state directory.
+//! The etcd process ends before the restart. The system closes all open files during the restart.
+//!
+//! Between the old agent and the new one, no agent uses the state directory. If a recovery of the
+//! cluster was requested, this module runs it in that gap.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

@@ -45,8 +45,8 @@ pub struct Settings {
     pub leave_on_int: bool,
     /// Leave the cluster after SIGTERM.
     pub leave_on_term: bool,
-    /// Withdraw the exports when the agent stops. Otherwise, they stay until their lease expires,
-    /// so that a quick restart does not affect other hosts.
+    /// Whether to withdraw the exports when the agent stops. If false, the exports stay until their
+    /// lease expires, so that a quick restart does not affect other hosts.
     pub withdraw: bool,
     /// Where the agent serves Prometheus metrics.
     pub metrics: Option<MetricsSettings>,
@@ -144,10 +144,14 @@ impl Surroundings {
         base.join("quorate")
     }
 
-    /// The default state directory of `host`. Its path contains the host name, so that several
-    /// agents can share a machine without any flags. A systemd service uses `$STATE_DIRECTORY`
-    /// instead. A manually started agent may have left its state in `$STATE_DIRECTORY/HOST`. The
-    /// service uses that subdirectory if `$STATE_DIRECTORY` itself has no state yet.
+    /// Returns the default state directory of `host`.
+    ///
+    /// Outside systemd, the directory is named after the host, so that several agents can share a
+    /// machine without any flags.
+    ///
+    /// A systemd service uses `$STATE_DIRECTORY`, with one exception. Suppose that directory has no
+    /// state yet, but a manually started agent has left state in `$STATE_DIRECTORY/HOST`. Then the
+    /// service uses the subdirectory.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

@@ -154,8 +154,8 @@ impl Membership {
     }
 
     /// Returns this agent's claim to its host name. The claim allows the agent to replace an
-    /// earlier agent's exports. A temporary agent (`--tmp-prefix`) gets no claim, because the
-    /// host's real agent might just be restarting.
+    /// earlier agent's exports. A temporary agent (`--tmp-prefix`) gets no claim. The host's real
+    /// agent might just be restarting, and its exports must not be replaced.
     fn name_claim(&self, settings: &Settings) -> watch::Receiver<Option<NameClaim>> {
         match self {
             Membership::Cluster(handle) if !settings.tmp_prefix => handle.name_claim.clone(),
@@ -172,8 +172,11 @@ impl Membership {
     }
 }
 
-/// Opens the agent's socket, and keeps the etcd permissions of hosts up to date. The returned
-/// receiver gets the convergence records of all hosts whenever a client requests the status.
+/// Opens the agent's socket. Also starts the task that keeps the etcd permissions of hosts up to
+/// date, which shares its `SiteRequests` with the socket.
+///
+/// Returns the socket, and a receiver that shows whether each host has converged. The receiver's
+/// value is updated when a client requests the status.
 fn listen(
     membership: &Membership,
     store: &Arc<dyn Store>,
@@ -271,8 +274,9 @@ impl RunningAgent {
     /// Runs the agent's loop, and then stops the exchange and the membership.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // Wrap the agent's loop in a `Relay`, so that a thread that has just finished a run can
-        // poll the loop itself. The shutdown after the loop runs on this task only.
+        // A `Relay` lets any thread poll the agent's loop. A thread that has just applied a
+        // resource can then start the next one without waking another thread. Only the loop is
+        // wrapped: the shutdown below stays on this task.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
@@ -375,8 +379,10 @@ fn state_dir(settings: &Settings) -> Result<(PathBuf, Option<TemporaryState>), R
     Ok((folder, None))
 }
 
-/// Fails if the machine's host name has changed, for example through DHCP. Without this check, the
-/// agent would start with an empty state directory. It would generate new passwords, and might
+/// Fails if the machine's host name has changed, for example through DHCP.
+///
+/// The default state directory is named after the host. So without this check, a renamed machine
+/// would start with a new, empty directory. The agent would generate new passwords, and might
 /// create a second, empty cluster.
 fn reject_new_name(
     settings: &Settings,
@@ -414,7 +420,8 @@ async fn membership(
 }
 
 /// Replaces the error "the state directory belongs to another host" with "the machine was renamed".
-/// This applies only if the user did not choose a host name.
+/// If the user chose the host name, the error is kept, because that name does not come from the
+/// machine.
 fn explain_new_name(
     settings: &Settings,
     refusal: crate::cluster::StartError,
@@ -523,7 +530,7 @@ fn log_start(settings: &Settings, state_dir: &Path) {
     }
 }
 
-/// Watches all store keys below `kv/`. Resources manage these keys.
+/// Watches the keys below `kv/` in the store. Resources of the kind `kv` manage these keys.
 fn follow_keys(store: Arc<dyn Store>) -> mpsc::Receiver<FollowEvent> {
     follow::follow(store, &format!("{}kv/", store::PREFIX))
 }

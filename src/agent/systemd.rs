@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// How long `systemctl start` waits for an agent whose cluster does not answer. The agent itself
-/// keeps waiting after this time. Without the limit, the agent could delay a boot or a package
-/// upgrade.
+/// How long `systemctl start` blocks if the cluster does not answer. After this time, the agent
+/// reports that it is ready and keeps waiting in the background. This way, the agent cannot hold up
+/// a boot or a package upgrade.
 const LONGEST_START: Duration = Duration::from_secs(20);
 
-/// Waits for the agent to start. Reports readiness after the start, or after `LONGEST_START` at the
-/// latest. A failed start is not reported, since systemd sees the exit code.
+/// Waits for the agent to start. Reports readiness to systemd once the start has succeeded or
+/// `LONGEST_START` has passed. A failed start is not reported, since systemd sees the exit code.
 pub(super) async fn report_start<T, E>(start: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let mut start = std::pin::pin!(start);
     let started = match tokio::time::timeout(LONGEST_START, &mut start).await {

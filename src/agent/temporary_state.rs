@@ -23,7 +23,8 @@ const MARK: &str = "temporary";
 /// new agent.
 pub(super) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
 
-/// How many times to try removing a directory. A task that is still ending can add a file to it.
+/// How many times to try removing a directory. An attempt can fail if a task that is shutting down
+/// adds a file to the directory.
 const TRIES: usize = 3;
 
 /// A state directory that is removed on drop.
@@ -31,7 +32,8 @@ const TRIES: usize = 3;
 pub(super) struct TemporaryState(PathBuf);
 
 impl TemporaryState {
-    /// Creates a directory, or reuses the directory of the previous agent in this process.
+    /// Creates a temporary directory. If the agent has just restarted itself through exec, reuses
+    /// the directory from before the restart instead.
     pub(super) fn of(host: &HostName) -> io::Result<Self> {
         if let Some(folder) =
             handed_over(std::env::var_os(STATE_DIR_VARIABLE).as_deref(), std::process::id())
@@ -55,7 +57,8 @@ impl TemporaryState {
         }
     }
 
-    /// Keeps the directory for the new agent when this agent restarts through exec.
+    /// Leaves the directory in place, so that the agent can use it again after restarting through
+    /// exec.
     pub(super) fn hand_over(self) {
         if let Err(error) = fs::remove_file(self.0.join(MARK)) {
             tracing::debug!(
@@ -72,15 +75,15 @@ impl Drop for TemporaryState {
     }
 }
 
-/// Value of [`STATE_DIR_VARIABLE`] for the process with this ID.
+/// Builds the value of [`STATE_DIR_VARIABLE`], which has the form `PID:DIRECTORY`.
 pub(super) fn hand_over_to(process: u32, folder: &Path) -> OsString {
     let mut value = OsString::from(format!("{process}:"));
     value.push(folder);
     value
 }
 
-/// Returns the directory named in [`STATE_DIR_VARIABLE`], if the variable also holds this process
-/// ID. The ID is checked because child processes inherit the variable.
+/// Parses `PID:DIRECTORY`, the value of [`STATE_DIR_VARIABLE`]. Returns the directory only if the
+/// PID equals `process`. Child processes inherit the variable, but must not use the directory.
 fn handed_over(value: Option<&OsStr>, process: u32) -> Option<PathBuf> {
     let folder = value?.as_bytes().strip_prefix(format!("{process}:").as_bytes())?;
     let folder = PathBuf::from(OsStr::from_bytes(folder));

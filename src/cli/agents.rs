@@ -23,7 +23,8 @@ pub(super) struct Which {
 impl Which {
     /// Returns the state directory of the running agent.
     pub(super) fn folder(&self) -> Result<PathBuf, String> {
-        // Request the metrics, because they are the fastest way to check that the agent runs.
+        // Send a request to check that the agent is running. A request for the metrics gets the
+        // fastest answer.
         self.find(Topic::Metrics).map(|(folder, _)| folder)
     }
 

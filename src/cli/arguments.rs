@@ -1,6 +1,9 @@
-//! Normalises flags and environment variables before they are parsed: empty variables count as
-//! unset, switches accept `1`, `yes` and `on`, `~/` is expanded, and `run FILE` means
-//! `run yaml FILE`.
+//! Normalises flags and environment variables before they are parsed:
+//!
+//! - Empty variables count as unset.
+//! - Switches accept `1`, `yes` and `on`.
+//! - `~/` is expanded.
+//! - `run FILE` means `run yaml FILE`.
 
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
@@ -72,8 +75,9 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
         return None;
     }
-    // The file name can occur a second time, for example as the value of `--collect`. Try inserting
-    // `yaml` before each occurrence, until the command line parses.
+    // The subcommand `yaml` is missing before the file name. But the name can occur twice, for
+    // example also as the value of `--collect`. So try inserting `yaml` before each occurrence,
+    // until the command line parses.
     let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();
@@ -117,7 +121,8 @@ fn is_typed(args: &[OsString], arg: &Arg) -> bool {
     })
 }
 
-/// Returns a (flag, variable) pair for each option of `run` that an environment variable has set.
+/// Finds the options of `run` whose values come from environment variables. Returns the flag and
+/// the variable's name for each.
 pub(super) fn variables(args: &[OsString]) -> Vec<(String, String)> {
     let set = |arg: &Arg| {
         let (flag, name) = (arg.get_long()?, arg.get_env()?.to_str()?);

@@ -60,7 +60,8 @@ async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(failure) => {
-                // Retry after a pause, since no event reports when a file descriptor becomes free.
+                // The process may be out of file descriptors. There is no way to wait for a free
+                // one, so retry after a pause.
                 tracing::warn!(error = %failure, "cannot accept a metrics connection, retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;

@@ -33,8 +33,8 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// The maximum total size of the large exports in one listing, in bytes. A client reads at most 64
-/// MiB of an answer.
+/// How many bytes a listing may add for large exports, whose fields are stored under separate keys.
+/// The whole answer must stay below the 64 MiB that a client reads.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -72,8 +72,9 @@ pub(crate) struct SiteRequests {
 }
 
 impl SiteRequests {
-    /// Fetches the member status and the convergence records, since no background task watches
-    /// them. After a timeout, the previous data is kept.
+    /// Updates the status of the cluster members, and reads whether each host has converged. The
+    /// agent does not keep this data up to date in the background, so it fetches the data for each
+    /// status request. After a timeout, the previous data is kept.
     pub(crate) async fn refresh_status(&self) {
         let Some(cluster) = &self.cluster else { return };
         if cluster.look().await
@@ -236,7 +237,8 @@ impl SiteRequests {
         }
     }
 
-    /// Whether the store contains any data about this host. A label is enough.
+    /// Whether the store contains any data about this host. A host that has only a label and has
+    /// never run an agent counts too.
     async fn is_listed(&self, host: &HostName) -> Result<bool, Refusal> {
         let key = host_key(host);
         Ok(exact(self.store.range(&key).await?, &key).is_some() || self.is_known(host).await?)
@@ -431,7 +433,7 @@ impl SiteRequests {
         Ok(())
     }
 
-    /// For each host, the topics (channel and kind) in which it may export.
+    /// Returns, for each host, the pairs of export channel and resource kind that the host may use.
     async fn slots(
         &self,
         cluster: &Operator,
@@ -478,8 +480,8 @@ impl SiteRequests {
             let presence = keys::presence(&host);
             let there = exact(self.store.range(&presence).await?, &presence);
             let guard = match there {
-                // Only a decommissioned host can be online at this point. Its exports are ignored
-                // anyway, so they may be removed.
+                // The host is online. `purge` passes an online host only if that host is
+                // decommissioned. Other hosts ignore its exports, so removing them is safe.
                 Some((_, revision)) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -578,7 +580,7 @@ mod tests {
         }
     }
 
-    /// A site without labels, a policy or decommissioned hosts.
+    /// A site that has no labels, no policy and no decommissioned hosts.
     fn granted() -> watch::Receiver<Arc<Site>> {
         watch::channel(Arc::default()).1
     }

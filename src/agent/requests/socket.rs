@@ -34,7 +34,8 @@ use crate::exchange::requests as site;
 
 /// The name of the socket in the state directory.
 pub const NAME: &str = "agent.sock";
-/// How many requests can wait for the agent's loop. Further clients wait.
+/// How many requests fit into the queue of the agent's loop. If the queue is full, a new request
+/// waits until there is room.
 const REQUEST_QUEUE: usize = 16;
 /// The maximum size of a request in bytes. The largest requests are those that set a policy.
 const REQUEST_BYTES_MAX: u64 = 256 << 10;
@@ -42,12 +43,13 @@ const REQUEST_BYTES_MAX: u64 = 256 << 10;
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// The time limit for a client to send its request, and for the agent to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How many clients can watch at the same time. Each may need a new status several times a second.
+/// How many clients can subscribe to updates ([`Question::Watch`]) at the same time. Each may need
+/// a new status several times a second.
 const WATCHERS_MAX: usize = 16;
-/// The pause between two lines for a client that watches.
+/// The shortest time between two updates that are sent to a subscribed client.
 const PUSH_PAUSE: Duration = Duration::from_millis(250);
-/// How often a watching client gets new data about other hosts. The agent does not watch this data,
-/// so it has to poll the store.
+/// How often the agent polls the store for data about other hosts while a client is subscribed. The
+/// agent has no etcd watch on this data.
 const OTHERS_PAUSE: Duration = Duration::from_secs(1);
 /// How long to pause after a failure to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -64,12 +66,14 @@ pub enum Topic {
     Metrics,
     /// The published exports of all hosts.
     Exports,
-    /// For each export, whether this host collects it and why.
+    /// The reasons why this host does or does not collect each export.
     Collect,
-    /// The internal form of [`Accept::Store`]. Clients cannot request this topic.
+    /// Passes an [`Accept::Store`] request on to the agent's loop. Clients cannot request this
+    /// topic.
     #[serde(skip)]
     AcceptStore,
-    /// The internal form of [`Accept::Rule`]. Clients cannot request this topic.
+    /// Passes an [`Accept::Rule`] request on to the agent's loop. Clients cannot request this
+    /// topic.
     #[serde(skip)]
     AcceptRule,
 }
@@ -80,7 +84,8 @@ pub enum Topic {
 pub enum Accept {
     /// Use the current store, even if it was replaced or its revision is lower than expected.
     Store,
-    /// Let this collect rule drop the exports that have disappeared, even beyond its `max_drop`.
+    /// Allow the named collect rule to drop all exports that have disappeared, even if their number
+    /// exceeds the rule's `max_drop`.
     Rule(String),
 }
 
@@ -94,8 +99,8 @@ enum Question {
     Watch(Topic),
     /// Queries or changes the membership.
     Cluster(requests::Request),
-    /// Makes the agent trust a replaced store, or lets a collect rule drop more exports than its
-    /// `max_drop` allows.
+    /// Confirms a suspicious change that the agent has not applied yet. [`Accept`] lists the kinds
+    /// of change.
     Accept(Accept),
     /// Queries or changes the site data, such as host labels and the export policy.
     Site(site::Request),
@@ -172,8 +177,8 @@ struct SocketServer {
 }
 
 impl SocketServer {
-    /// Gets an answer from the agent's loop. For a status, the data about other hosts is updated
-    /// first.
+    /// Gets an answer from the agent's loop. If the topic is the status, first updates the data
+    /// about other hosts.
     async fn answer(&self, topic: Topic) -> std::io::Result<String> {
         if topic == Topic::Status {
             self.site.refresh_status().await;
@@ -187,7 +192,8 @@ async fn accept(listener: UnixListener, server: SocketServer) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(failure) => {
-                // Retry after a pause, since no event reports when a file descriptor becomes free.
+                // The process may be out of file descriptors. There is no way to wait for a free
+                // one, so retry after a pause.
                 tracing::warn!(error = %failure, "cannot accept a socket connection, retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -304,8 +310,8 @@ async fn with_time_limit<T>(act: impl Future<Output = std::io::Result<T>>) -> st
     tokio::time::timeout(PATIENCE, act).await.map_err(|_| late())?
 }
 
-/// Builds the request line for `topic`. With `follow`, it also asks for an answer after each
-/// change.
+/// Builds the request line for `topic`. If `follow` is true, the request also subscribes to a new
+/// answer after each change.
 pub fn question(topic: Topic, follow: bool) -> String {
     line(&if follow { Question::Watch(topic) } else { Question::Get(topic) })
 }

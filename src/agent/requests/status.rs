@@ -28,8 +28,10 @@ use crate::{picture, planner};
 /// that this host already knows.
 const READ: Duration = Duration::from_secs(3);
 
-/// Answers a request. If the answer needs all exports in the store, a separate task reads them and
-/// answers later. Returns true if the caller must rebuild the graph from the exports.
+/// Answers a request. Some topics need all exports in the store. For these, a separate task reads
+/// the exports and replies later.
+///
+/// Returns true if the request has accepted a change, so that the caller must rebuild the graph.
 pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     let Request { topic, name, answer } = request;
     match topic {
@@ -76,8 +78,9 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Value {
-        // Get these values first, since the code below borrows the same channels. If another task
-        // tries to write to a channel between two borrows, the second borrow blocks for ever.
+        // Call these methods first. They borrow the same `watch` channels as the code below, and
+        // each borrow takes a read lock. Taking that lock twice deadlocks if a writer starts to
+        // wait in between.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
@@ -122,8 +125,8 @@ impl Agent {
             // are not evaluated again.
             "judged": self.desired.planner.judged(),
             "messages": messages,
-            // `health` covers only the exchange of exports with other hosts. Each resource has a
-            // state of its own.
+            // `health` covers only the exchange of exports with other hosts. A failed resource
+            // shows up in that resource's own state instead.
             "health": if degraded { "degraded" } else { "ok" },
             "held": held,
             "store": {
@@ -186,8 +189,8 @@ impl Agent {
             "outcome": outcome,
             "since_ms": self.unix_ms(one.since),
             "next_retry_ms": one.retry.map(|next| self.unix_ms(next.at)),
-            // How many times in a row another program has reverted the resource. Null without a
-            // conflict.
+            // How many times in a row another program has reverted the resource. Null unless such a
+            // conflict has been reported and is still going on.
             "changed_back": self.executor.runs.flapping.changed_back(id, Instant::now()),
             // The number of retries left, including the next one. Null if retries are unlimited.
             "retries_left": one.retry.and_then(|next| next.left),

@@ -28,7 +28,7 @@ pub(super) struct Shutdown {
     restart: Option<AgentOrder>,
     /// When `--max-runtime` is over.
     out_of_time: Option<Instant>,
-    /// When the agent stops waiting for runs that hang.
+    /// The time at which the agent stops waiting for runs that hang.
     gives_up: Option<Instant>,
     leaves: LeavesOn,
     is_member: bool,
@@ -39,7 +39,7 @@ pub(super) struct Shutdown {
 struct LeavesOn {
     interrupt: bool,
     terminate: bool,
-    /// Whether the agent also leaves when it stops without a signal.
+    /// Whether the agent leaves the cluster when it stops by itself, without a signal.
     end: bool,
 }
 
@@ -70,7 +70,7 @@ impl Shutdown {
         }
     }
 
-    /// Whether the agent has not been asked to stop yet.
+    /// Returns true until the agent begins to stop.
     pub(super) fn is_running(&self) -> bool {
         self.stage == ShutdownStage::Running
     }
@@ -80,8 +80,8 @@ impl Shutdown {
         self.restart.as_ref()
     }
 
-    /// The exit code of the process. The caller passes the final `stage`, because more signals may
-    /// have arrived since the agent's loop ended.
+    /// The exit code of the process. Signals that arrive after the agent's loop has ended still
+    /// advance the shutdown stage. So the caller passes the final stage.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }
@@ -125,8 +125,8 @@ impl Shutdown {
         }
     }
 
-    /// Stops on request of another host or an operator. Does not speed up a shutdown that has
-    /// already begun.
+    /// Stops the agent because another host or an operator has requested it. Does not speed up a
+    /// shutdown that has already begun.
     pub(super) fn ordered(&mut self) -> Option<Event> {
         if self.is_running() { self.signal(StopSignal::Interrupt) } else { None }
     }

@@ -13,7 +13,7 @@ pub(in crate::agent) enum SignalMeaning {
     Reload,
 }
 
-/// Receives the three signals.
+/// Receives SIGINT, SIGTERM and SIGHUP.
 pub(in crate::agent) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,

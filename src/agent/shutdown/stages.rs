@@ -20,7 +20,8 @@ pub(crate) enum ShutdownStage {
         /// Whether the host leaves the cluster.
         leave: bool,
     },
-    /// The agent cancels the current runs. It does not wait where a clean shutdown would.
+    /// After a second signal, the agent cancels the current runs and stops without waiting for the
+    /// cluster.
     Hurrying {
         /// The exit code for the second signal.
         code: u8,

@@ -14,7 +14,8 @@ use crate::agent::tell;
 /// child processes.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Listens for signals on a separate thread, since all threads of the loop may hang.
+/// Listens for signals on a dedicated thread. This thread can end the process even if every thread
+/// of the agent's main Tokio runtime is blocked.
 pub(crate) fn start() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let signals = {
@@ -30,7 +31,8 @@ pub(crate) fn start() -> io::Result<()> {
     thread.spawn(listen).map(drop)
 }
 
-/// Waits for the third signal, and then gives the agent's loop `LIMIT` to exit by itself.
+/// Waits for the third signal, and then sleeps for [`LIMIT`]. During that time, the agent can still
+/// exit by itself.
 async fn killed(mut signals: Signals) -> ShutdownStage {
     let mut stage = ShutdownStage::Running;
     while stage != ShutdownStage::Killed {

@@ -2,10 +2,11 @@
 //! code 0.
 //!
 //! Each command has one task, which restarts the command when it ends. If the command exits soon
-//! after its start, the pause before the next start grows. Lines that arrive within
-//! [`REPORT_PAUSE`] are merged into one event. If the agent's loop has not received the previous
-//! event yet, a new line is merged into that event. A failure is reported as an error, not as an
-//! event.
+//! after its start, the pause before the next start grows. A failure is reported as an error, not
+//! as an event.
+//!
+//! Lines that arrive within [`REPORT_PAUSE`] are merged into one event. Until the agent's loop
+//! receives that event, later lines are merged into it too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -24,17 +25,19 @@ use crate::kind::process::{Ended, Line, Running, Tail};
 /// The shortest time between two events of one command.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The first pause before a command is restarted. The pause doubles each time the command ends too
-/// soon after its start. Too soon means within [`PAUSE_MAX`] for a failure, and within
-/// [`PAUSE_MIN`] for a success.
+/// The shortest pause before a command is restarted. The pause doubles each time the command ends
+/// quickly. It returns to this value when a command succeeds after at least 1 s, or fails after at
+/// least 60 s.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a restarted command must run before its error is cleared, if the command prints
-/// nothing. If the pause before the restart was longer, the length of the pause applies instead. A
-/// command that fails repeatedly therefore keeps its error.
+/// The minimum time for which a restarted command must run before its last error is cleared.
+/// Printing a line clears the error sooner.
+///
+/// The command must also run for as long as the pause before its restart. That pause grows with
+/// repeated failures, so a command that always fails after a few seconds soon keeps its error.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a
@@ -60,8 +63,8 @@ impl Commands {
         (commands, CommandEvents { queue })
     }
 
-    /// Keeps this command running for `id`. The first [`WatchEvent`] reports whether it has
-    /// started. A command that does not start is tried again later.
+    /// Keeps this command running for `id`. The first [`WatchEvent`] reports whether the command
+    /// has started. A command that does not start is tried again later.
     pub(in crate::agent) fn add(&mut self, id: u64, line: Line) {
         while self.tasks.try_join_next().is_some() {}
         let cancel = CancellationToken::new();
@@ -149,13 +152,13 @@ enum End {
 }
 
 impl Watcher {
-    /// Runs the command repeatedly. Returns `None` when it is cancelled.
+    /// Runs the command repeatedly. Returns `None` when `cancel` is triggered.
     async fn run(&mut self, cancel: &CancellationToken) -> Option<()> {
         let mut pause = Duration::ZERO;
         loop {
             let begin = Instant::now();
-            // Make the start cancellable. It looks up the command's user, and that lookup can be
-            // slow, for example over the network.
+            // Allow cancellation here. `Running::start` looks up the command's user, and that
+            // lookup can be slow, for example over the network.
             let started = cancel.run_until_cancelled(Running::start(&self.line)).await?;
             let (end, lived, printed) = match started {
                 Ok(running) => {
@@ -182,8 +185,8 @@ impl Watcher {
         }
     }
 
-    /// Sends an event with the command's current error. `happened` says whether the command's
-    /// resource must run.
+    /// Sends an event with the command's current error. If `happened` is true, the event also
+    /// triggers the resource that has this `watchcmd`.
     fn report(&mut self, happened: bool, error: Option<String>) {
         self.has_reported = true;
         self.error.clone_from(&error);
@@ -277,12 +280,12 @@ fn pause_after(before: Duration, lived: Duration, clean: bool) -> Duration {
 /// Finds lines that are not blank, without storing them.
 #[derive(Debug, Default)]
 struct Scan {
-    /// The current, incomplete line has a character that is not white space.
+    /// Whether the current, incomplete line contains anything but white space.
     open: bool,
 }
 
 impl Scan {
-    /// Scans more output. Returns true if it completes a line that is not blank.
+    /// Scans more output. Returns true if `bytes` contains the end of a line that is not blank.
     fn take(&mut self, bytes: &[u8]) -> bool {
         let mut found = false;
         for byte in bytes {

@@ -1,4 +1,4 @@
-//! A set of IDs that needs no heap memory for a single ID, the usual case.
+//! A set of IDs. Most sets hold a single ID, and such a set needs no heap memory.
 
 /// One or more IDs.
 #[derive(Clone, Debug, PartialEq, Eq)]

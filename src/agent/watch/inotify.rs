@@ -1,5 +1,8 @@
-//! The task that owns the inotify instance. It keeps reading the kernel's events even if its
-//! receiver is slow. Several events for one ID are merged until the receiver gets them.
+//! The task that owns the inotify instance. Callers register each path under a watch ID of their
+//! choice, and receive events for that ID through a channel.
+//!
+//! The task keeps reading the kernel's events even if the channel is full. Events that wait to be
+//! sent are merged if they have the same ID.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ffi::{OsStr, OsString};
@@ -90,8 +93,9 @@ pub struct FileWatcherHandle {
 impl FileWatcherHandle {
     /// Watches an absolute, normalized path for `id`. Every change after this call is reported.
     ///
-    /// An error states the cause and how to fix it. After an error, the path is watched as far as
-    /// possible. A [`WatchEvent`] without an error follows when the watch is complete.
+    /// An error means that a directory needed for this path could not be watched. The error states
+    /// the cause and how to fix it. The other directories are still watched. Once the problem is
+    /// gone, a [`WatchEvent`] without an error follows.
     pub async fn add(&self, id: u64, path: Arc<Path>, scope: Scope) -> Result<(), WatchError> {
         let errors = self.add_all(vec![WatchRequest { id, path, scope }]).await;
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
@@ -110,7 +114,7 @@ impl FileWatcherHandle {
         vec![Some(ended); count]
     }
 
-    /// A handle for tests: it watches nothing and returns this answer for every path.
+    /// A handle for tests. It watches nothing, and calls `answer` to get the result for each path.
     #[cfg(test)]
     pub fn answering(answer: impl Fn(&str) -> Option<WatchError> + Send + 'static) -> Self {
         let (commands, mut requests) = mpsc::channel(COMMAND_QUEUE);
@@ -125,13 +129,13 @@ impl FileWatcherHandle {
         FileWatcherHandle { commands, moves: OwnMoves::default() }
     }
 
-    /// Returns a handle through which a run announces that it is about to rename a file. An
-    /// announced rename causes no event for `id`, so the run does not trigger itself.
+    /// Returns a handle for announcing that a resource is about to rename a file. An announced
+    /// rename causes no event for `id`, so the resource does not trigger itself.
     pub fn mover(&self, id: u64) -> MoveAnnouncer {
         MoveAnnouncer::new(self.moves.clone(), id)
     }
 
-    /// Stops watching for `id`. Earlier events may still be reported.
+    /// Removes the watch with this ID. Earlier events may still be reported.
     pub async fn remove(&self, id: u64) {
         if self.commands.send(Command::Remove { id }).await.is_err() {
             tracing::debug!("no need to remove watch {id}: the file watcher has already stopped");
@@ -155,13 +159,13 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// The renames that runs have announced and whose first inotify event has arrived. Maps the
-    /// cookie of that event to the watch ID.
+    /// Announced renames (see [`FileWatcherHandle::mover`]) for which `MOVED_FROM` has arrived, but
+    /// not yet `MOVED_TO`. Maps the inotify cookie to the watch ID.
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
     polled: Polled,
-    /// When paths without a watch are polled next.
+    /// The time of the next poll of the paths that have no watch.
     poll_at: Option<Instant>,
     /// A limit on the number of watches, which tests use to simulate the kernel's limit.
     watches_max: usize,
@@ -283,9 +287,8 @@ impl FileWatcher {
         self.pending.extend(retried);
     }
 
-    /// Removes the watches before the instance is closed. The kernel needs 8 to 16 ms to close an
-    /// instance that has watches. It needs a tenth of that time if the watches have just been
-    /// removed.
+    /// Removes all watches before the inotify file descriptor is closed. Closing it takes 8 to 16
+    /// ms if it still has watches, but only a tenth of that time right after their removal.
     async fn end(mut self) {
         for descriptor in self.descriptors.drain().map(|(_, one)| one) {
             // An error means that the directory and its watch are already gone.
@@ -294,8 +297,8 @@ impl FileWatcher {
         tokio::time::sleep(MOMENT).await;
     }
 
-    /// Why the path of this ID is not fully watched. If the kernel has no watches left, the path is
-    /// polled from now on.
+    /// Returns why the path registered under `id` is not fully watched. Also starts polling the
+    /// path if the kernel's limit on watches is the cause, and stops polling it otherwise.
     fn error(&mut self, id: u64) -> Option<WatchError> {
         let error = self.registry.error(id);
         match self.registry.wanted(id) {
@@ -308,7 +311,8 @@ impl FileWatcher {
         error
     }
 
-    /// Tries again to watch polled paths. Reports each ID that got a watch or whose path has
+    /// Handles the paths that are polled because the kernel's limit on watches was reached. First
+    /// tries again to watch them. Then queues an event for each path that is now watched or has
     /// changed.
     fn poll(&mut self) {
         let retried = self.registry.retry_starved();
@@ -337,8 +341,9 @@ impl FileWatcher {
                 continue;
             }
             ids.iter().for_each(|id| self.unclosed.forget(*id));
-            // Set new watches before the event is reported, so that no change after the report is
-            // missed.
+            // Set new watches first, for example on a directory that was just created. Then report
+            // the event. The receiver inspects the path after the report, and any later change
+            // causes a new event.
             self.run_commands();
             relevant |= !ids.is_empty();
             self.pending.extend(ids);
@@ -347,8 +352,8 @@ impl FileWatcher {
     }
 
     /// Records a write to a file that is still open. This applies only to files that are watched
-    /// individually. A watch on a whole directory reports a file only when the file is closed. If
-    /// it reported each write, a log that stays open for days would keep causing events.
+    /// individually. For a watched directory, a write is reported only when the file is closed.
+    /// Otherwise, a log file that stays open for days would keep causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -356,8 +361,9 @@ impl FileWatcher {
         }
     }
 
-    /// Detects announced renames, in which a run moves a file from a temporary name to its final
-    /// name. If this event completes such a rename, returns the ID that announced it.
+    /// Detects the renames that the agent makes itself. A resource announces such a rename under
+    /// its watch ID, and then moves a temporary file into place. If `event` completes an announced
+    /// rename, returns that watch ID.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {
             self.moves.clear();
@@ -410,8 +416,8 @@ impl FileWatcher {
     }
 }
 
-/// The names of the directories in `dir`. Errors are ignored, because unreadable and deleted
-/// directories are reported by the watch on `dir`.
+/// The names of the directories in `dir`. Errors are ignored: if `dir` is deleted or its
+/// permissions change, the watch on `dir` gets an event anyway.
 fn directories(dir: &Path, follow: bool) -> Vec<OsString> {
     let nofollow = if follow { OFlag::empty() } else { OFlag::O_NOFOLLOW };
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC | nofollow;
@@ -431,8 +437,9 @@ fn trace(dir: &Path, result: &Result<Wd, Refusal>) {
     tracing::trace!(dir = %dir.display(), ?result, "directory watch requested");
 }
 
-/// The events to request from the kernel. These events are added to the directory's existing mask.
-/// The mask is not replaced, because another path may need the events in it.
+/// The events to request from the kernel. Several watched paths can share one directory, and each
+/// may need different events. So `MASK_ADD` extends the directory's existing mask instead of
+/// replacing it.
 fn mask(content: bool, follow: bool) -> WatchMask {
     let entries = WatchMask::CREATE
         | WatchMask::DELETE

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::paths::Wd;
 
-/// Time for which the list of mount points is cached. A short time is enough, since watches are
-/// added in batches.
+/// How long the list of mount points is cached. Watches are added in quick batches, so even a short
+/// time lets a whole batch share one read of the list.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// List of mount points of this process.
@@ -46,7 +46,8 @@ impl Mounted {
         self.ids.get(&wd).into_iter().flatten().copied()
     }
 
-    /// Removes a watch ID. Returns the kernel watches that no other ID uses.
+    /// Removes a watch ID. Returns the inotify descriptors that no ID uses any more, so that the
+    /// caller can remove them from the kernel.
     pub(super) fn remove(&mut self, id: u64) -> Vec<Wd> {
         self.ids.values_mut().for_each(|ids| {
             ids.remove(&id);

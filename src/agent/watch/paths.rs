@@ -24,13 +24,14 @@ pub(super) enum WatchCommand {
         dir: PathBuf,
         /// Also report changes to the content of entries, not only new and removed entries.
         content: bool,
-        /// Follow a symbolic link at the end of the path. True only for requested paths. Links
-        /// inside a tree are not followed, since other users may create them.
+        /// Whether to follow a symbolic link at the end of the path. This is true only for a path
+        /// that was passed to [`PathRegistry::add`], and for its ancestors. Links inside a tree are
+        /// not followed, since other users may create them.
         follow: bool,
     },
     /// Remove this watch. It may already be gone.
     Disarm(Wd),
-    /// List the directories in this watched directory, and report them with
+    /// List the subdirectories of this watched directory, and pass their names to
     /// [`PathRegistry::listed`].
     List {
         dir: PathBuf,
@@ -79,10 +80,11 @@ enum Watch {
 /// A directory to watch.
 #[derive(Debug, Default)]
 struct Dir {
-    /// The reference count. Each requested path references the deepest directory that it needs, and
-    /// each referenced directory references its parent.
+    /// The reference count. A watch on the file `/a/b/f` holds a reference to `/a/b`. While `/a/b`
+    /// has any references, it holds one to its parent `/a`, and so on. A watch on a directory's
+    /// entries holds a reference to that directory itself.
     requests: usize,
-    /// How many recursive watches have found this directory below their own path.
+    /// How many recursively watched trees contain this directory, other than as their root.
     found: usize,
     /// For each file name in this directory, the watch IDs that receive the events of that file.
     names: HashMap<Box<OsStr>, IdSet>,
@@ -104,7 +106,7 @@ impl Dir {
         std::mem::replace(&mut self.watch, watch)
     }
 
-    /// The watch IDs that receive the events of this directory entry.
+    /// Returns the IDs of all watches that cover the entry `name` in this directory.
     fn watchers_of(&self, name: &OsStr) -> impl Iterator<Item = u64> {
         let all = self.all.iter().filter(move |_| !is_ours(name));
         self.names.get(name).into_iter().flat_map(IdSet::as_slice).chain(all).copied()
@@ -146,8 +148,9 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// Counts the paths in `dirs` by their last component. Most events carry a name that is not
-    /// listed here. For these events, `dirs` need not be searched.
+    /// For each directory name, how many paths in `dirs` end in that name. This allows a shortcut:
+    /// most inotify events name a plain file. If that name is not a key here, there is no need to
+    /// search `dirs` for it.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.
@@ -156,8 +159,8 @@ pub(super) struct PathRegistry {
     to_disarm: Vec<Wd>,
     /// Newly watched directories in trees, whose entries are not known yet.
     to_list: BTreeSet<PathBuf>,
-    /// Directories for which the kernel had no watch left. They are tried again when a watch is
-    /// freed.
+    /// Directories that could not be watched because the kernel's limit on watches was reached.
+    /// They are tried again when a watch is freed.
     starved: BTreeSet<PathBuf>,
     /// How many directories cannot be watched. This is usually zero, which lets `error` return
     /// early.
@@ -165,9 +168,11 @@ pub(super) struct PathRegistry {
 }
 
 impl PathRegistry {
-    /// Watches an absolute, normalized path for `id`, and replaces the previous path of this ID. If
-    /// that frees a kernel watch, returns the IDs that were waiting for one. The caller must then
-    /// run the commands of [`PathRegistry::next_command`].
+    /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
+    /// commands of [`PathRegistry::next_command`].
+    ///
+    /// If `id` already has a path, [`PathRegistry::remove`] removes the old path first, and its
+    /// result is returned.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -194,7 +199,8 @@ impl PathRegistry {
         retried
     }
 
-    /// Adds a request for this directory, and for each ancestor that was not needed before.
+    /// Increments the reference count of this directory. If the count was zero, does the same for
+    /// the parent, and so on. Queues an inotify watch for each of these directories that has none.
     fn request(&mut self, path: &Path) {
         for path in path.ancestors() {
             let dir = match self.dirs.get_mut(path) {
@@ -218,7 +224,8 @@ impl PathRegistry {
         }
     }
 
-    /// Removes a request for this directory. Returns true if this frees a watch.
+    /// Decrements the reference count of a directory, and so undoes [`PathRegistry::request`].
+    /// Returns true if a kernel watch was freed.
     fn drop_request(&mut self, path: &Path) -> bool {
         let mut freed = false;
         for path in path.ancestors() {
@@ -232,8 +239,7 @@ impl PathRegistry {
         freed
     }
 
-    /// Removes a directory from the tree that this ID watches recursively. Returns true if this
-    /// frees a watch.
+    /// Removes a directory from the recursive watch `id`. Returns true if a kernel watch was freed.
     fn remove_from_tree(&mut self, id: u64, path: &Path) -> bool {
         let Some(dir) = self.dirs.get_mut(path) else { return false };
         dir.found -= 1;
@@ -241,8 +247,9 @@ impl PathRegistry {
         self.forget_unused(path)
     }
 
-    /// Records a request for entries of a directory. If the directory's watch does not report
-    /// content changes yet, the watch is set again.
+    /// Calls `note` to register a watch ID for entries of this directory. The directory's inotify
+    /// mask may not include writes to files yet. In that case, queues the watch again to extend the
+    /// mask.
     fn request_entry(&mut self, path: &Path, note: impl FnOnce(&mut Dir)) {
         let Some(dir) = self.dirs.get_mut(path) else { return };
         note(dir);
@@ -350,8 +357,8 @@ impl PathRegistry {
         wants.any(|want| want.scope == Scope::Tree)
     }
 
-    /// Tries again to watch directories for which no watch was left. Returns the IDs that may get a
-    /// watch now.
+    /// Queues another attempt for each directory that hit the kernel's limit on watches. Returns
+    /// the watch IDs that depend on these directories.
     pub(super) fn retry_starved(&mut self) -> BTreeSet<u64> {
         let starved = std::mem::take(&mut self.starved);
         let ids = starved.iter().flat_map(|dir| self.below(dir)).collect();
@@ -359,9 +366,9 @@ impl PathRegistry {
         ids
     }
 
-    /// The next command, or `None` if all is done. All removals of watches come before all
-    /// additions. The order matters because an addition can return the descriptor of an existing
-    /// watch. Removing that descriptor afterwards would delete the new watch.
+    /// The next command, or `None` if all is done. Watches are removed before any are added. When a
+    /// directory is already watched, the kernel returns its old descriptor for the new watch.
+    /// Removing that descriptor afterwards would delete the new watch.
     pub(super) fn next_command(&mut self) -> Option<WatchCommand> {
         if let Some(wd) = self.to_disarm.pop() {
             return Some(WatchCommand::Disarm(wd));
@@ -386,8 +393,8 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether the directory is part of a requested path. If not, it is known only because it lies
-    /// inside a watched tree.
+    /// Whether the directory is a path that was passed to [`PathRegistry::add`], or an ancestor of
+    /// one. Returns false for a directory that was only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -426,21 +433,21 @@ impl PathRegistry {
         }
     }
 
-    /// The path that this watch ID has requested, and its scope.
+    /// Returns the path and the scope that were registered under this watch ID.
     pub(super) fn wanted(&self, id: u64) -> Option<(&Path, Scope)> {
         self.wants.get(&id).map(|want| (&*want.path, want.scope))
     }
 
-    /// Why the path of this ID is not fully watched; `None` if its watch is complete.
+    /// Why the path registered under `id` is not fully watched; `None` if there is no problem.
     pub(super) fn error(&self, id: u64) -> Option<WatchError> {
         let want = self.wants.get(&id).filter(|_| self.refused > 0)?;
         let mut deepest = None;
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // If a directory is unreadable, only changes to its direct entries are missed.
-                // Changes in a deeper directory are still seen if that directory is watched. In
-                // that case, the loop clears this error.
+                // Suppose the path is `/a/b/f`, and `/a` is unreadable. Only changes to the direct
+                // entries of `/a` are missed. If `/a/b` has a watch, changes to `f` are still seen.
+                // So the `None` arm above clears the error.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -458,8 +465,9 @@ impl PathRegistry {
         }
     }
 
-    /// The IDs that an event concerns. The caller must run the commands of
-    /// [`PathRegistry::next_command`] before it reports the event to these IDs.
+    /// Handles an inotify event, and returns the IDs of the affected watches. The event may make
+    /// new kernel watches necessary. So the caller must run the commands of
+    /// [`PathRegistry::next_command`] before it passes the event on.
     pub(super) fn event(
         &mut self,
         wd: Wd,
@@ -493,8 +501,9 @@ impl PathRegistry {
         ids
     }
 
-    /// A fast path for the usual case: the entry in the event is not itself a watched directory.
-    /// Returns `None` if any watched directory has the same name as the entry.
+    /// The fast path of [`PathRegistry::event`], for the usual event about a plain file. Returns
+    /// `None` if the event needs the slow path, for example because `name` could be a watched
+    /// directory. To save time, that test compares only names and not whole paths.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {
@@ -534,8 +543,8 @@ impl PathRegistry {
         self.dirs.range(path.to_path_buf()..).take_while(move |(dir, _)| dir.starts_with(path))
     }
 
-    /// Replaces the watches of this directory and of all directories below it, since their paths
-    /// may now lead to different directories.
+    /// Replaces the watches of this directory and of all directories below it. Each of these paths
+    /// may now lead to a different directory.
     fn rearm(&mut self, path: &Path) {
         let paths: Vec<PathBuf> = self.under(path).map(|(dir, _)| dir.clone()).collect();
         for path in paths {
@@ -555,7 +564,8 @@ impl PathRegistry {
         self.to_arm.extend(paths);
     }
 
-    /// Removes the watch of a directory. The kernel's watch stays if another path uses it.
+    /// Detaches this path from its kernel watch. Removes the kernel watch too, unless another path
+    /// uses it.
     fn release(&mut self, path: &Path) {
         let Some(dir) = self.dirs.get_mut(path) else { return };
         let before = dir.set_watch(Watch::None, &mut self.refused);
@@ -576,16 +586,16 @@ impl PathRegistry {
     }
 }
 
-/// Counts the final component of this path in `last_names`.
+/// Increments the counter in `last_names` for the final component of this path.
 fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
     if let Some(name) = path.file_name() {
         *last_names.entry(name.to_os_string()).or_default() += 1;
     }
 }
 
-/// Whether this is the name of one of the agent's temporary files. Such files are reported only to
-/// IDs that request the exact name. Otherwise, the temporary file of a failing run would trigger
-/// the next run, for ever.
+/// Whether `name` belongs to one of the agent's temporary files. Watches on a whole directory
+/// ignore such files; only a watch on the exact name reports them. If directory watches reported
+/// them, the temporary file of a failing run would trigger the next run, for ever.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

@@ -22,16 +22,16 @@ const EVENT_MAX: usize = 16 + 256;
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The length of the first pause between reads. During this pause, running resources can rename
-/// several files without waking the reader for each rename.
+/// The length of the first pause between reads of the inotify queue. During the pause, the agent
+/// can rename several files without waking this task for each rename.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause between reads. It is reached when, for example, a process keeps writing to an
-/// unmanaged file in a watched directory.
+/// The longest pause between reads. The pause grows while irrelevant events keep arriving, for
+/// example while a process writes to an unmanaged file in a watched directory.
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
-/// Two irrelevant reads count as consecutive if the gap between them, excluding the pause, is at
-/// most this long.
+/// The longest gap between two reads that still count as "in a row" for [`IRRELEVANT_READS`]. Time
+/// spent in a deliberate pause does not count towards the gap.
 const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
@@ -39,7 +39,8 @@ pub(super) struct InotifyQueue {
     /// `None` after an error.
     queue: Option<Queue>,
     buffer: Vec<u8>,
-    /// How many reads in a row were irrelevant, and when the last one was.
+    /// How many reads in a row had no event for a watched path. The field `last` is the time of the
+    /// latest read.
     irrelevant: u32,
     last: Option<Instant>,
 }
@@ -72,7 +73,8 @@ impl InotifyQueue {
         }
     }
 
-    /// Records whether the last events were relevant. Starts a pause after many irrelevant reads.
+    /// Records whether the last read had an event for a watched path. After many reads in a row
+    /// without such an event, delays the next read.
     pub(super) fn note_relevance(&mut self, relevant: bool, now: Instant) {
         let in_a_row =
             self.last.is_some_and(|last| now - last <= GAP_MAX + pause_after(self.irrelevant));
@@ -93,7 +95,8 @@ impl InotifyQueue {
     }
 }
 
-/// The pause after this many irrelevant reads in a row.
+/// How long to delay the next read. The parameter `irrelevant` is the number of reads in a row that
+/// had no event for a watched path.
 fn pause_after(irrelevant: u32) -> Duration {
     match irrelevant.checked_sub(IRRELEVANT_READS) {
         None => Duration::ZERO,
@@ -110,7 +113,8 @@ fn pollable(inotify: Inotify) -> io::Result<AsyncFd<Inotify>> {
     AsyncFd::with_interest(inotify, Interest::READABLE)
 }
 
-/// An event that owns its name, so that the buffer can be reused.
+/// An inotify event with its own copy of the file name. The `inotify` crate's events borrow the
+/// name from the read buffer, which the next read overwrites.
 pub(super) struct Event {
     pub(super) wd: Wd,
     pub(super) happened: Happened,
@@ -204,7 +208,8 @@ mod tests {
             assert_eq!(took >= PAUSE_MIN, number >= IRRELEVANT_READS, "{number}: {took:?}");
             queue.note_relevance(false, Instant::now());
         }
-        // The first event is still delayed, because the last read of the loop above was irrelevant.
+        // The loop above ended by starting another pause. So event 100 is still delayed, but the
+        // later ones are not.
         for number in 100..103 {
             let took = event_delay(&mut queue, dir.path(), number).await;
             assert_eq!(took >= PAUSE_MIN, number == 100, "{number}: {took:?}");

@@ -19,11 +19,11 @@ use crate::kind::{MoveAnnouncer, Watch, led_to};
 /// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are
 /// for the targets of these links.
 const IDS_PER_SOURCE: u64 = 16;
-/// IDs below this value belong to the two source files.
+/// IDs below this value belong to the graph file and the `--collect` file.
 const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
 
-/// The watches of a vertex. Most vertices watch one path, so everything else is allocated only if
-/// needed.
+/// The watches of a vertex. Most vertices watch only one path. Any further watches go into the
+/// field `more`, which is allocated only if needed.
 struct VertexWatches {
     /// A counter that changes each time the vertex's watches are replaced.
     epoch: u64,
@@ -40,7 +40,7 @@ struct OtherWatches {
     /// The commands that have not yet reported a successful or failed start.
     starting: BTreeSet<u64>,
     keys: Vec<String>,
-    /// How many timers the vertex has in its current epoch.
+    /// How many timers belong to the vertex's current watches.
     ticks: usize,
 }
 
@@ -68,8 +68,8 @@ struct Tick {
     at: Instant,
     vertex: VertexId,
     interval: Duration,
-    /// The vertex's epoch when the timer was set. If the vertex's watches have been replaced since,
-    /// the epochs differ and the tick is dropped.
+    /// The value of [`VertexWatches::epoch`] when the timer was set. Replacing the vertex's watches
+    /// changes that value. A tick with an outdated value is dropped.
     epoch: u64,
 }
 
@@ -78,7 +78,8 @@ struct Tick {
 pub(crate) struct WatchNews {
     /// The vertex that this watch belongs to.
     pub(crate) vertex: VertexId,
-    /// Set if the state of the watches has changed: the new error, or `None` if all of them work.
+    /// `None` if the state of the watches is unchanged. `Some(Some(error))` reports a new error,
+    /// and `Some(None)` means that all watches now work.
     pub(crate) watching: Option<Option<String>>,
     /// Something that the vertex watches has changed.
     pub(crate) happened: bool,
@@ -95,7 +96,7 @@ pub(crate) struct Watches {
     ticks: BinaryHeap<Reverse<Tick>>,
     /// How many entries in `ticks` belong to watches that were removed.
     stale: usize,
-    /// The errors of each vertex, by ID of the watch.
+    /// The errors of each vertex, keyed by watch ID.
     errors: HashMap<VertexId, BTreeMap<u64, String>>,
     /// For each vertex, the paths that are polled instead of watched.
     polled: HashMap<VertexId, BTreeSet<u64>>,
@@ -170,8 +171,9 @@ impl Watches {
         }
     }
 
-    /// Records whether the graph file or the `--collect` file is watched. The same error is logged
-    /// once.
+    /// Records whether the watch on the graph file or the `--collect` file works. If `error` is
+    /// set, the file is polled instead. An error is logged only if it differs from the previous
+    /// one.
     pub(crate) fn take_source_event(&mut self, id: u64, error: Option<WatchError>, now: Instant) {
         let before = self.unwatched.remove(&id);
         let Some(WatchError { message, .. }) = error else { return };
@@ -193,8 +195,10 @@ impl Watches {
     }
 
     /// Sets all watches of these vertices with one request. If one watch fails, the others are
-    /// still set. Returns a result for each vertex. A vertex with commands gets its result later,
-    /// from [`Watches::take_event`].
+    /// still set.
+    ///
+    /// Returns a result for each vertex that has no `watchcmd`. For the other vertices,
+    /// [`Watches::take_event`] returns the result once their commands have started or failed.
     pub(crate) async fn add_all(
         &mut self,
         vertices: Vec<(VertexId, Vec<Watch>)>,
@@ -209,16 +213,17 @@ impl Watches {
                     let id = self.new_id(&vertex);
                     vertex_watches.more().commands.push(id);
                     vertex_watches.more().starting.insert(id);
-                    // Looking up the command's user can be slow, so the vertex gets its result
-                    // later.
+                    // Do not wait for the command to start, since looking up its user can be slow.
+                    // `take_event` reports later whether the start worked.
                     self.commands.add(id, line);
                 } else if let Some((path, scope)) =
                     self.add_other(&vertex, watch, &mut vertex_watches, now)
                 {
                     let id = self.new_id(&vertex);
                     vertex_watches.add_path(id);
-                    // The ID stays registered after an error. The file watcher keeps a partial
-                    // watch, and sends an event once the watch is complete.
+                    // The ID stays registered even if the request fails. The file watcher then
+                    // watches as many of the path's directories as it can. It sends an event once
+                    // the problem is gone.
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }
@@ -244,19 +249,22 @@ impl Watches {
         answers.map(|vertex| (vertex.clone(), result(&vertex))).collect()
     }
 
-    /// Why the vertex is not fully watched. If several watches have errors, it returns one of them.
+    /// Returns why the vertex is not fully watched. If several watches have errors, only one error
+    /// is returned.
     pub(crate) fn error_of(&self, vertex: &VertexId) -> Option<String> {
         self.errors.get(vertex)?.values().next().cloned()
     }
 
-    /// Returns a handle for announcing renames. A run uses the handle just before it renames a file
-    /// to the vertex's managed path. The managed path is the first path that the vertex watches.
+    /// Returns a handle that stops a vertex from triggering itself. Before the vertex renames a
+    /// file into place, it notifies the file watcher through this handle. The rename then causes no
+    /// event for the vertex's first watched path, which is the path that it manages.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
     }
 
-    /// The vertex that manages the path of this watch.
+    /// Returns the vertex that owns this watch, but only if the vertex manages the watched path. A
+    /// vertex manages the first of its paths.
     pub(crate) fn managing(&self, watch: u64) -> Option<&VertexId> {
         let vertex = self.paths.get(&watch)?;
         let first = self.vertex_watches.get(vertex)?.first;
@@ -271,8 +279,8 @@ impl Watches {
         id
     }
 
-    /// Adds a timer or a watch on a store key. A watch on a path is not added here. The path is
-    /// returned instead, and the caller passes it to the file watcher.
+    /// Adds the watch if it is a timer or a store key. If it is a path, returns the path instead,
+    /// and the caller passes it to the file watcher.
     fn add_other(
         &mut self,
         vertex: &VertexId,
@@ -342,7 +350,8 @@ impl Watches {
         self.commands.stop(at_once).await;
     }
 
-    /// Handles an event of a path or a command. Returns `None` if its watch was removed.
+    /// Handles an event from the file watcher or from a `watchcmd`. Returns `None` if the watch
+    /// that sent the event has been removed.
     pub(crate) fn take_event(&mut self, event: WatchEvent) -> Option<WatchNews> {
         let vertex = self.paths.get(&event.id)?.clone();
         let before = self.error_of(&vertex);
@@ -423,7 +432,8 @@ impl Watches {
         tick.into_iter().chain(sources).min()
     }
 
-    /// The vertices whose timers are due. Each timer is set again. Missed ticks are skipped.
+    /// Returns the vertices whose timers are due, and restarts these timers. A timer fires only
+    /// once, even if several of its intervals have passed.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<VertexId> {
         let mut due = Vec::new();
         while let Some(Reverse(tick)) = self.ticks.peek() {

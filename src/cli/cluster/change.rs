@@ -1,5 +1,6 @@
-//! `quorate cluster size|leave|remove|move-leader|away`. `size`, `leave` and `remove` print their
-//! plan, start the change and wait for it.
+//! `quorate cluster size|leave|remove|move-leader|away`.
+//!
+//! The commands `size`, `leave` and `remove` print their plan, start the change and wait for it.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! `quorate cluster recover` restores a cluster through the local agent. If the agent is stopped,
-//! the command changes the state directory itself.
+//! the command works directly on the state directory.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -51,8 +51,8 @@ impl Scene {
         timeout(PATIENCE, next).await.unwrap_or_else(|_| panic!("{id} was not reported"))
     }
 
-    /// Returns the IDs of all events up to now. To find the last of these events, the function
-    /// writes a marker file and reads until the marker's event arrives.
+    /// Returns the IDs of all events up to now. To know when to stop reading, the function writes a
+    /// marker file and waits for the event of that file.
     async fn drain(&mut self, marker: u64, name: &str) -> BTreeSet<u64> {
         fs::write(self.path(name), "marker").unwrap();
         let mut seen = BTreeSet::new();
@@ -121,8 +121,9 @@ async fn link_that_replaces_a_directory_in_a_tree_is_not_followed() {
     scene.add(2, "marker").await;
     let before = kernel_watches(&scene.path("t"));
     assert!(before >= 2, "{before}");
-    // The watcher reads the events of the three file system calls below in one batch. By then, the
-    // new directory has been replaced by a symbolic link.
+    // The three calls below create `t/d`, remove it, and put a symbolic link in its place. The
+    // watcher reads their events in one batch. So when it learns of the directory, `t/d` is already
+    // a link.
     for _ in 0..20 {
         fs::create_dir(scene.path("t/d")).unwrap();
         fs::remove_dir(scene.path("t/d")).unwrap();
@@ -223,8 +224,9 @@ async fn announced_move_is_reported_to_other_ids_only() {
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([2]));
     put().unwrap();
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([1, 2]), "the same name again");
-    // Another process moves the announced temporary file away. It then writes its own file under
-    // the same temporary name, and renames that file into place.
+    // The agent has announced that it will rename the temporary file, but another process moves
+    // that file away. The process then writes its own file under the same temporary name, and
+    // renames it into place.
     let stolen = || {
         fs::write(&temporary, "ours").unwrap();
         fs::rename(&temporary, &elsewhere).unwrap();

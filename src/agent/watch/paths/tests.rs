@@ -21,7 +21,7 @@ struct World {
     denied: BTreeSet<PathBuf>,
     limit: Option<usize>,
     arms: usize,
-    /// Directories that were watched without following a link.
+    /// The directories that the registry asked to watch with `follow: false`.
     unfollowed: BTreeSet<PathBuf>,
 }
 
@@ -113,8 +113,8 @@ impl World {
         self.entry_of(path, Happened::Directory)
     }
 
-    /// Removes a directory and everything in it, as if it had been moved elsewhere. The directory's
-    /// watches stay.
+    /// Simulates moving a directory and its content out of sight. As in a real move, the kernel
+    /// keeps its watches on the directory.
     fn take(&mut self, path: &str) -> BTreeSet<u64> {
         self.dirs.retain(|dir, _| !dir.starts_with(path));
         self.entry_of(path, Happened::Directory)
@@ -331,7 +331,8 @@ fn temporary_files_of_the_agent_are_not_reported() {
 
 proptest! {
     /// Creates and removes directories at random. Each change to a requested path must be reported.
-    /// The watches must cover exactly the existing directories that these paths need.
+    /// Only the existing directories on the way to these paths may have a watch, and each of them
+    /// must have one.
     #[test]
     fn every_change_to_a_requested_path_is_reported(
         steps in prop::collection::vec((0..3u8, 0..14usize), 1..60),
@@ -374,7 +375,7 @@ proptest! {
         }
     }
 
-    /// Changes watched trees at random. Each change must be reported. The watches must cover
+    /// Makes random changes in watched trees. Each change must be reported. The watches must cover
     /// exactly the root and the existing directories of the trees.
     #[test]
     fn every_change_in_a_tree_is_reported(
