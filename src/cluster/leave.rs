@@ -7,19 +7,20 @@
 
 use std::time::Duration;
 
-/// The time limit for checking whether this member can be removed, and for storing the other
-/// members' URLs.
+/// The time limit for [`Command::Look`]. [`Command::Prepare`] gets the same time again.
 const LOOK: Duration = Duration::from_secs(3);
-/// The time limit for recording a planned absence, and for releasing the name claim.
+/// The time limit for each of [`Command::Cease`], [`Command::Note`] and [`Command::Revoke`].
 const NOTE: Duration = Duration::from_secs(1);
 /// The time limit for moving the leadership. The move usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// The time limit for writing the request to leave, and for the removal by the controller.
+/// The time limit for writing the request to leave. The controller then gets the same time again to
+/// remove the member.
 const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.
 const SUCCESSION: Duration = Duration::from_secs(45);
-/// The time limit for removing this member through another voter; etcd gives up after 7 s.
+/// The time limit for removing this member through another voter. It is just above the 7 s after
+/// which etcd itself gives up.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
 /// How long etcd may take to exit by itself after its member was removed.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ pub enum Mode {
 pub struct RoleAtLeave {
     /// The agent runs an etcd.
     pub child: bool,
-    /// This etcd is a serving member.
+    /// This etcd has become a member of the cluster and serves clients.
     pub member: bool,
 }
 
@@ -59,19 +60,18 @@ pub enum Command {
     Prepare,
     /// Write the request to leave (`leave/H`).
     Ask,
-    /// Record a planned absence (`away/H`).
+    /// Record in the store that this host's absence is planned.
     Note,
     /// Move the leadership to another voter that answers, if this member leads.
     HandOver,
-    /// If the other voters have a quorum on their own, ask another member to remove this host's
-    /// member.
+    /// Ask another voter to remove this member, provided that the remaining voters have a quorum.
     RemoveSelf,
     /// Archive the data and forget the membership.
     Archive,
-    /// Stop the controller task. Also stop the task that maintains this host's name claim.
-    /// Otherwise that task would claim the name again after the agent has released the claim.
+    /// Stop the controller task, and the task that keeps this host's name registered in the store.
+    /// If the second task kept running, it would undo [`Command::Revoke`].
     Cease,
-    /// Release the name claim.
+    /// Release this host's name, by revoking the lease of its key in the store.
     Revoke,
     /// Send TERM to etcd.
     Term,
@@ -79,17 +79,17 @@ pub enum Command {
     Kill,
     /// Log the progress.
     Tell(LeaveReport),
-    /// etcd has exited and nothing is left to do.
+    /// Finish the shutdown. This is the last command, and it never comes while etcd runs.
     Exit,
 }
 
 /// Progress of a stop, for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReport {
-    /// The member stays in the cluster: it is the only voter, or too few voters answer to remove
-    /// it.
+    /// The member stays in the cluster, because it is the only voter or because the cluster has no
+    /// quorum.
     Stays,
-    /// The member is the only voter, and leaves as soon as another host has a vote.
+    /// The member is the only voter, and leaves as soon as another host has become a voter.
     HandsOn,
     /// The other members did not remove this member. The agent completes the removal when it starts
     /// again.
@@ -115,8 +115,8 @@ pub enum Event {
     Done,
     /// The last command failed.
     Failed,
-    /// etcd has exited. `removed` is set if its last log lines say that its member was removed.
-    /// Otherwise the member may still exist, and the data may still be needed.
+    /// etcd has exited. The field `removed` is true if the end of etcd's log reports the removal of
+    /// this member. Otherwise the member may still exist, and the data may still be needed.
     ChildEnded {
         /// This host's member is no longer in the cluster.
         removed: bool,
@@ -154,9 +154,9 @@ pub struct Leave {
     until: Duration,
     child: bool,
     member: bool,
-    /// This host's etcd member was removed, so its data have to be archived.
+    /// Whether this host's member was removed. If so, etcd's data directory must be archived.
     left: bool,
-    /// This host is the only voter, so it can leave only after another host has been promoted.
+    /// Whether this host is the only voter, and has to wait until another host has become a voter.
     hands_on: bool,
 }
 
@@ -190,8 +190,8 @@ impl Leave {
             Event::Wish(mode) if mode <= self.mode => Vec::new(),
             Event::Wish(mode) => {
                 self.mode = mode;
-                // A request to leave the cluster has no effect once a stop in `Mode::Stay` has
-                // begun.
+                // Suppose the agent is already shutting down in `Mode::Stay`, and is now asked to
+                // leave the cluster. That request comes too late and has no effect.
                 if mode < Mode::Hurry { Vec::new() } else { self.press(now) }
             }
             Event::ChildEnded { removed } => {
@@ -250,7 +250,7 @@ impl Leave {
         all
     }
 
-    /// Selects the step after a command that has succeeded or failed.
+    /// Selects the next step when a command has finished. `well` is true if the command succeeded.
     fn ended(&mut self, well: bool, now: Duration) -> Vec<Command> {
         let next = match (self.step, well) {
             (Step::Look | Step::Prepare, false) => Step::Cease,
@@ -326,7 +326,7 @@ mod tests {
     const REMOVED: Event = Event::ChildEnded { removed: true };
     const SEEN: Event = Event::Seen { alone: false, quorum: true };
     const VOTER: RoleAtLeave = RoleAtLeave { child: true, member: true };
-    /// The last commands of every stop in which the host stays a member.
+    /// If the host stays a member, its shutdown ends with these commands.
     const STAYS: [Command; 6] = [
         Command::Cease,
         Command::Note,
@@ -336,8 +336,8 @@ mod tests {
         Command::Exit,
     ];
 
-    /// Runs a stop with these events. Returns the commands and the elapsed seconds. Only
-    /// [`Event::Time`] advances the clock, to the deadline of the current step.
+    /// Simulates a shutdown with these events. Returns the commands and the elapsed seconds. Each
+    /// [`Event::Time`] moves the clock to the current step's deadline; other events take no time.
     fn way(mode: Mode, standing: RoleAtLeave, events: &[Event]) -> (Vec<Command>, u64) {
         let mut now = Duration::ZERO;
         let (mut ladder, mut said) = Leave::begin(mode, standing, now);
@@ -355,7 +355,8 @@ mod tests {
         use Command::{Cease, Exit, HandOver, Kill, Note, Revoke, Term};
         use Event::{Done, Failed, Time};
         assert_eq!(way(Mode::Stay, VOTER, &[Done, Done, Done, Done, ENDED]).0, STAYS);
-        // Even if every step times out, etcd is killed after 10 s (1 + 1 + 2 + 1 + 5).
+        // In the worst case, every step times out and etcd is killed after 10 s (1 + 1 + 2 + 1 +
+        // 5).
         assert_eq!(way(Mode::Stay, VOTER, &[Failed, Failed, Failed, Failed, ENDED]).0, STAYS);
         let (said, seconds) = way(Mode::Stay, VOTER, &[Time, Time, Time, Time, Time, ENDED]);
         assert_eq!(said, [Cease, Note, HandOver, Revoke, Term, Kill, Exit]);
@@ -430,7 +431,8 @@ mod tests {
             let want = [vec![Look], before, STAYS.to_vec()].concat();
             assert_eq!(way(Mode::Leave, VOTER, &events).0, want, "{what}");
         }
-        // If etcd exits before its member is removed, the later steps do not wait for the exit.
+        // Here etcd exits before the member is removed. So the agent must not send SIGTERM later,
+        // or wait for another exit.
         let killed = [SEEN, Done, Done, ENDED, Failed, Done, Done, Done, Done];
         let said = way(Mode::Leave, VOTER, &killed).0;
         assert!(!said.contains(&Command::Archive) && !said.contains(&Command::Term), "{said:?}");
@@ -482,8 +484,7 @@ mod tests {
                 ended |= matches!(event, Event::ChildEnded { .. });
                 now = ladder.until().unwrap_or(now);
                 let more = ladder.step(now, event);
-                // The data are never archived while etcd runs, or while its member may still be in
-                // the member list.
+                // `Archive` must never come while etcd is still running.
                 assert!(!more.contains(&Command::Archive) || ended, "{mode:?} {seed} {said:?}");
                 said.extend(more);
             }

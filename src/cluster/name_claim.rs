@@ -16,14 +16,15 @@ pub struct Asking<'a> {
     pub instance: &'a str,
     /// A hash of the machine's id.
     pub machine: &'a str,
-    /// Distinguishes the state directory from a copy on the same machine.
+    /// The inode number of the state directory's lock file. A copy of the directory on the same
+    /// machine has a different number.
     pub place: &'a str,
     /// The state directory.
     pub folder: &'a Path,
 }
 
-/// Returns an error if another agent has claimed the name. Returns `None` if the claim comes from
-/// an earlier run of this agent.
+/// Checks an existing claim to the name. Returns `None` if the claim comes from an earlier run of
+/// this agent, and an error otherwise. `holder` is `None` if the claim's record cannot be parsed.
 pub fn refusal(asking: Asking<'_>, holder: Option<&HostRecord>) -> Option<StartError> {
     let host = asking.host.to_owned();
     let Some(holder) = holder else {

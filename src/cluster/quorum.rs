@@ -20,12 +20,12 @@ impl Votes {
         self.up >= quorum(self.voters)
     }
 
-    /// How many of the voters that answer may fail before writes stop.
+    /// How many more voters can fail before writes stop.
     pub fn tolerance(self) -> usize {
         self.up.saturating_sub(quorum(self.voters))
     }
 
-    /// The votes after the promotion of a learner that answers.
+    /// The counts after a reachable learner has been promoted to a voter.
     #[must_use]
     pub fn promoted(self) -> Votes {
         Votes { voters: self.voters + 1, up: self.up + 1 }

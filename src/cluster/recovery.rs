@@ -1,5 +1,5 @@
 //! Decides whether a recovery is allowed, and which host's data to use. A recovery creates the
-//! cluster again after it has lost its quorum. A recovery is rejected if the reachable voters could
+//! cluster again after it has lost its quorum. A recovery is rejected if enough voters survive to
 //! form a quorum. In that case, the operator only has to start the agents of those voters.
 
 use std::path::PathBuf;
@@ -19,11 +19,11 @@ pub enum Recovery {
         from: Option<String>,
         /// The new peer URLs of the recovered member. If the list is empty, the old URLs stay.
         peer: Vec<String>,
-        /// The addresses of all hosts have changed. If `peer` is empty, a running agent uses its
-        /// current peer URLs.
+        /// Whether the addresses of all hosts have changed. If so, and if the field `peer` is
+        /// empty, a running agent replaces the old peer URLs with its current ones.
         addresses_changed: bool,
     },
-    /// Create another cluster with the data of a snapshot.
+    /// Create a new cluster with the data of a snapshot.
     Snapshot {
         /// The absolute path of the snapshot file.
         file: PathBuf,

@@ -16,13 +16,13 @@ use crate::store::{Compare, LeaseId, Op, Txn};
 /// How many keys one transaction removes at most. etcd allows 512 operations.
 pub const SWEEP: usize = 64;
 
-/// An agent's claim to its host name, stored under the key `host/H`. A transaction that needs the
-/// claim checks that the revision of this key is unchanged.
+/// An agent's claim to its host name, stored under a key such as `host/h1`. A transaction can
+/// require that the agent still holds the name: it then checks that this key is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NameClaim {
     /// The claim's lease.
     pub lease: LeaseId,
-    /// The revision of `host/H`.
+    /// The revision of the claim's key.
     pub revision: i64,
 }
 
@@ -72,9 +72,11 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Claims a host's name, and ends the host's planned absence. An earlier run of the agent may have
-/// left a claim behind. `seen` is the revision of that claim. The caller must check that both runs
-/// have the same instance ID.
+/// Claims a host name for this agent, and ends the host's planned absence.
+///
+/// `seen` is the revision of an existing [`NameClaim`] to overwrite, or `None` if the name is free.
+/// The caller must first check that the existing claim has this agent's instance ID, and so comes
+/// from an earlier run of this agent.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {
@@ -98,8 +100,8 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
 /// from an operator. The transaction also deletes the host's offer to run etcd, so that the
 /// controller does not add the host again.
 ///
-/// The caller copies the instance ID from the host's name claim (`host/H`) into `wish`. `seen` is
-/// the revision of that claim, or `None` if the host has no claim.
+/// `seen` is the revision of the host's [`NameClaim`], or `None` if no agent runs there. The
+/// request `wish` must contain the instance ID of the agent that holds this claim.
 pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(PerHost::Host.of(host), seen)],
@@ -110,9 +112,12 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Requests the removal of a member whose data are lost. Only the agent that holds the name claim
-/// can write the request, so an agent with a copied state directory cannot remove the member. The
-/// host's old nomination and its offer to run etcd are deleted, so that they are not used again.
+/// Requests the removal of a member whose data are lost. The host's old nomination and its offer to
+/// run etcd are deleted, so that they are not used again.
+///
+/// The write succeeds only for the agent that holds the host's [`NameClaim`]. A second agent with a
+/// copy of the state directory cannot claim the name while the first one runs. So the copy cannot
+/// get the original's member removed.
 pub fn disk_lost(host: &str, wish: &LeaveRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -124,8 +129,9 @@ pub fn disk_lost(host: &str, wish: &LeaveRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Records a planned absence. A host that announces its own absence must still hold `claim`. A
-/// request from a person needs no claim.
+/// Records a planned absence of `host`. An agent that announces its own absence passes its
+/// [`NameClaim`], and the write fails if that claim has ended. For an operator's request, the
+/// parameter `claim` is `None`.
 pub fn away(host: &str, note: &AwayRecord, claim: Option<NameClaim>) -> Txn {
     Txn {
         when: claim.into_iter().map(|claim| claim.holds(host)).collect(),
@@ -133,8 +139,8 @@ pub fn away(host: &str, note: &AwayRecord, claim: Option<NameClaim>) -> Txn {
     }
 }
 
-/// Writes a command, such as a restart, for a host's agent. The command expires with that agent's
-/// name claim.
+/// Writes a command, such as a restart, for a host's agent. The command has the same lease as that
+/// agent's [`NameClaim`], so both expire together.
 pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -142,9 +148,11 @@ pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Claims the controller role, if the existing claim is still at revision `seen`. The agent on the
-/// leader's host may take the role from any other agent. All later writes of the previous
-/// controller fail.
+/// Makes this agent the controller. The agent on the etcd leader's host may do this even if another
+/// agent is the controller now. All later writes of that other agent then fail.
+///
+/// `seen` is the revision at which the caller read the key `controller`, or `None` if the key was
+/// missing. The transaction fails if the key has changed since then.
 pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     Txn {
         when: vec![unchanged(keys::controller(), seen)],
@@ -170,19 +178,20 @@ pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
 /// Additional writes at the end of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Closing {
-    /// The nomination of the new member's host.
+    /// The record that tells the added host to start etcd as a new member.
     pub order: Option<NominateRecord>,
     /// The record of the new member's public key.
     pub noted: Option<(u64, MemberRecord)>,
     /// The waiting period for a host that failed to join.
     pub quarantine: Option<QuarantineRecord>,
-    /// The host has become a voter, so its earlier failures no longer count.
+    /// The host has become a voter, so delete the record of its failed attempts to join.
     pub absolved: bool,
-    /// The ticket (the record in the store) that opens the next membership change.
+    /// The membership change that follows directly. It is stored as the new change in progress.
     pub next: Option<ChangeRecord>,
 }
 
-/// Closes the open change and adds it to the history, if its ticket is still at revision `seen`.
+/// Moves the membership change in progress to the history. The transaction fails unless the stored
+/// [`ChangeRecord`] is still at revision `seen`.
 pub fn close(ended: &HistoryRecord, seen: i64, closing: &Closing, fence: LeaderClaim) -> Txn {
     let host = &ended.change.host;
     let quarantine = PerHost::Quarantine.of(host);
@@ -216,7 +225,7 @@ pub fn notes(members: &[(u64, MemberRecord)], fence: LeaderClaim) -> Option<Txn>
 }
 
 /// Replaces the voters' client URLs, if their record is still at revision `seen`. Returns `None`
-/// for an empty list, since hosts could then no longer find the cluster.
+/// for an empty list: storing it would leave hosts unable to find the cluster.
 pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) -> Option<Txn> {
     let when = vec![fence.holds(), unchanged(keys::endpoints(), seen)];
     let then = vec![put(keys::endpoints(), keys::write(list), None)];
@@ -231,8 +240,8 @@ pub fn explanation(explanation: &Explanation, fence: LeaderClaim) -> Txn {
     }
 }
 
-/// Removes obsolete keys: nominations and leave requests of former members, and old history
-/// records. One transaction removes at most [`SWEEP`] keys. Returns `None` if `keys` is empty.
+/// Removes obsolete keys: old history records, and the `nominate/` and `leave/` keys of former
+/// members. One transaction removes at most [`SWEEP`] keys. Returns `None` if `keys` is empty.
 pub fn sweep(keys: impl IntoIterator<Item = String>, fence: LeaderClaim) -> Option<Txn> {
     let then: Vec<Op> = keys.into_iter().take(SWEEP).map(|key| Op::Delete { key }).collect();
     (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })

@@ -1,12 +1,11 @@
-//! Selects the next step when etcd has exited by itself. The agent discards its etcd member only if
-//! other members have a copy of the data. If the problem needs an operator, the agent keeps
-//! restarting etcd, with long pauses.
+//! Selects the next step when etcd has exited by itself. Usually the agent restarts etcd. If etcd's
+//! data is unusable and the other members have a copy, the host joins again as a new member. If the
+//! problem needs an operator, the agent keeps restarting etcd, with long pauses.
 
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
 
-/// The limit of identical failures in a row. Once it is reached, the agent makes no more quick
-/// restarts of etcd.
+/// After this many identical failures in a row, the agent stops restarting etcd quickly.
 pub const TRIES: u32 = 5;
 
 /// Why etcd has exited.
@@ -25,9 +24,10 @@ pub enum Cause {
 pub struct EtcdExit {
     /// Why etcd exited.
     pub cause: Cause,
-    /// The stage of the membership.
+    /// The phase of this host's membership, such as joining or leaving.
     pub phase: Phase,
-    /// The other voters have a quorum without this member, so they have its data too.
+    /// Whether the other voters have a quorum without this member. A quorum holds every committed
+    /// write, so this member's data can then be discarded.
     pub others: bool,
     /// How many times in a row etcd exited for this reason, including this time.
     pub times: u32,
@@ -54,15 +54,16 @@ pub fn next(end: EtcdExit) -> AfterExit {
     let member = matches!(end.phase, Phase::Member | Phase::Leaving);
     match end.cause {
         Cause::Logged(Class::Removed) => AfterExit::Rejoin("removed"),
-        // A joining member has no data that could be lost, and it blocks other hosts from joining.
-        // So after a failure, the host discards this member and asks to join again. A version error
-        // gets no special treatment here, because etcd also reports a version error when it
-        // contacts a member that is down.
+        // A joining member has no data to lose, and it blocks other hosts from joining. So if it
+        // cannot start, the host gives up this member and asks to join again.
+        //
+        // A version error normally needs an operator, but not during a join. A joining etcd also
+        // reports that error when it contacts a member that is merely down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
-        // Rejoin only after repeated failures: the contacted member may have just restarted and
-        // returned an old member list.
+        // etcd contacted another member, and their member lists differ. The other member's list may
+        // be briefly outdated after a restart. So rejoin only after repeated failures.
         Cause::Logged(Class::StaleList) if last => AfterExit::Rejoin("stale"),
         Cause::Logged(Class::Amnesia | Class::Disk) if member && end.others => AfterExit::GiveUp,
         // A single panic may be transient. After five panics in a row, assume that the data are

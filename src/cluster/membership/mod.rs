@@ -31,7 +31,7 @@ pub struct Health {
     pub learner: bool,
 }
 
-/// A nomination: the controller's message that it has added this host as a member.
+/// A nomination: the controller has added this host as a member, and tells it to start etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nomination {
     /// The sequence number of the membership change that added the member.
@@ -40,8 +40,8 @@ pub struct Nomination {
     pub member: u64,
 }
 
-/// An event for the state machine. Some events come with a message for the operator. A command can
-/// refer to that message with [`Wording::Heard`].
+/// An input of the state machine. Some events come with a message for the operator. The resulting
+/// [`Command`] can refer to that message with [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The agent has selected its first step.
@@ -62,10 +62,11 @@ pub enum Event {
     /// No member answers yet. The event's message says which members were tried and why they
     /// failed. The current command continues.
     Silent,
-    /// A member rejects this host, or belongs to another cluster. The current command continues.
+    /// A member rejects this host, or belongs to another cluster. The current command keeps
+    /// retrying.
     Barred,
-    /// This host's name claim was lost or created again. The host's offer to run etcd expires with
-    /// the old claim.
+    /// The key that reserves this host's name in the store has expired or was written again. The
+    /// host's offer to run etcd had the lease of the old key, and must be renewed.
     Claim,
     /// The current nomination of this host.
     Order(Option<Nomination>),
@@ -78,13 +79,13 @@ pub enum Event {
     },
     /// etcd has exited.
     ChildEnded {
-        /// Why etcd exited. The event's message is etcd's last log line.
+        /// Why etcd exited. etcd's last log line accompanies the event as its message.
         cause: Cause,
         /// The other voters have a quorum without this member.
         others: bool,
     },
-    /// The other members have a quorum, but their member list lacks this host's member. So the
-    /// member was removed, and its etcd has not noticed.
+    /// This host was removed from the cluster, and its etcd has not noticed. The evidence is that
+    /// the other voters have a quorum and no longer list this host.
     Unlisted,
     /// Time has passed.
     Time,
@@ -99,10 +100,11 @@ pub enum Wording {
     Text(&'static str),
     /// The message that came with the event.
     Heard,
-    /// Why this host has no usable etcd program. There is no text if the host is not meant to run
-    /// etcd.
+    /// The reason why this host has no usable etcd program. If the host is not meant to run etcd,
+    /// this is the same as [`Wording::Nothing`].
     NoEtcd,
-    /// The message that came with the event, plus a note that an operator has to solve the problem.
+    /// The message that came with the event, plus a note that asks an operator to solve the
+    /// problem.
     Mend {
         /// The version of etcd is not compatible with the cluster.
         version: bool,
@@ -114,9 +116,9 @@ pub enum Wording {
 /// The agent's next step after a failure, as reported in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Follows {
-    /// The cluster is created again with new data.
+    /// The cluster is created again from scratch.
     CreateAgain,
-    /// The host asks to join the cluster again.
+    /// The host cancels its failed join, and later tries to join once more.
     AskAgain,
     /// The host offers to join again.
     Volunteer,
@@ -140,17 +142,17 @@ pub enum Command {
     Seek,
     /// Write the offer to run etcd, and retry until the store accepts it.
     Offer {
-        /// When the host made its first offer. The controller prefers the host that has waited
-        /// longest.
+        /// The time of the host's first offer to run etcd. The controller prefers the host that has
+        /// waited longest.
         since: Duration,
-        /// The host asks not to be nominated for this many seconds.
+        /// How many seconds the controller should wait before it adds this host as a member.
         not_before: u64,
     },
-    /// Prepare to create a cluster. Archive old data, generate the cluster's UUID and its
-    /// `--initial-cluster-token`, and store the phase `bootstrapping`.
+    /// Prepare to create a cluster. This archives old data, generates the cluster's UUID and its
+    /// `--initial-cluster-token`, and sets the phase to `bootstrapping`.
     Found,
-    /// Prepare to join the cluster. Archive old data, then store the nomination and the phase
-    /// `joining`.
+    /// Prepare to join the cluster. This archives old data, saves the member ID and member list
+    /// that the controller sent, and sets the phase to `joining`.
     Follow,
     /// If this host's URLs in the member list are outdated, ask another voter to correct them.
     Readdress,
@@ -166,14 +168,14 @@ pub enum Command {
     },
     /// Correct this host's URLs in the member list, through this host's own etcd.
     Correct,
-    /// Archive etcd's data, but keep `identity.json` as it is. The string gives the reason and goes
-    /// into the archive's name.
+    /// Archive etcd's data, but keep `identity.json` as it is. The string is the reason, which
+    /// becomes part of the archive's name.
     Clear(&'static str),
     /// Archive etcd's data, and delete the membership from `identity.json`. The string gives the
     /// reason and goes into the archive's name.
     Archive(&'static str),
-    /// Request the removal of this host's old member, giving this reason. Retry until the store
-    /// accepts the request.
+    /// Write a request to remove this host's old member to the store, and retry until the write
+    /// succeeds. The string is the reason for the removal.
     GiveUp(&'static str),
 }
 
@@ -185,8 +187,8 @@ impl Command {
     }
 }
 
-/// How often to probe this host's etcd. When the variant changes, the first probe runs at once.
-/// Later probes follow at intervals.
+/// How often to probe this host's etcd. Each state of etcd has its own interval. When the state
+/// changes, the next probe is sent at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeTiming {
     /// etcd is starting.

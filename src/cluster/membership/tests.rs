@@ -173,7 +173,7 @@ fn useless_etcd_is_stopped_and_the_start_repeated() {
         assert_eq!(one.until(), None, "a restart has no limit");
         assert_eq!(tell(&mut one, 9_000, &[Time, Order(None)]), [], "{phase:?}");
     }
-    // The first member starts over at once, with the same identity.
+    // The first member tries again immediately, with the same identity.
     let mut one = starting(Phase::Bootstrapping);
     tell(&mut one, 15, &[Time, ended(Cause::Signal), Done]);
     let until = one.until().expect("a pause");
@@ -203,14 +203,14 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(one.step(seconds(1), Unlisted), [removed, Archive("removed")]);
         assert_eq!(one.step(seconds(1), Done), [Seek], "the pending command is dropped");
-        // While etcd is being spawned, the event is ignored. The next check reports the removal
-        // again.
+        // While etcd is being spawned, `Unlisted` is ignored. This does no harm, because the next
+        // check of the member list sends `Unlisted` again.
         let (mut one, _) = begun(Start::Spawn, phase);
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // If a host is not a member yet, the deletion of its nomination shows the host that it was
-    // removed.
+    // `Unlisted` is ignored while a host creates or joins a cluster. A joining host learns of its
+    // removal in another way: the controller deletes the record that asked it to join.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -319,7 +319,7 @@ fn each_etcd_exit_has_its_commands() {
             got = one.step(now, ChildEnded { cause: Cause::Logged(class), others });
             now = one.until().unwrap_or(now);
             one.step(now, Time);
-            // Complete the URL correction and the spawn, so that etcd runs again.
+            // Report `Readdress` and `Spawn` as done, so that etcd runs again.
             while matches!(one.in_hand(), Some(Readdress | Spawn(_))) {
                 one.step(now, Done);
             }
@@ -329,8 +329,8 @@ fn each_etcd_exit_has_its_commands() {
             assert_eq!(now - ended, seconds(60), "{class:?}: time for a repair");
         }
     }
-    // The host keeps its etcd data until it has written the request to remove its member. Meanwhile
-    // the status says why the write fails.
+    // A host with damaged data must write a request to remove its member. If the store does not
+    // answer, the status says so. The data is archived only after the write has succeeded.
     let mut one = voter();
     tell(&mut one, 1, &[ended(Cause::Logged(Class::Disk))]);
     assert_eq!(one.step(seconds(2), Event::Silent), [Say(Role::Blocked, Heard)]);
@@ -347,8 +347,8 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // After the first failed join, the host asked for the removal of its member. The request got no
-    // answer, so that failed join is not counted.
+    // Let the join fail a second time. The host must then wait 5 s, as after a single failure. The
+    // first failure is not counted, because the host went on with the same member.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());
@@ -429,7 +429,7 @@ fn removed_member_stays_out_with_no_rejoin() {
         assert_eq!(next, in_hand, "{said:?}");
         assert_eq!(matches!(said[..], [Say(Role::Removed, Text(_))]), no_rejoin, "{said:?}");
     }
-    // `--no-rejoin` does not apply to a host that was removed while it was still joining.
+    // A host that was removed during its join tries again, even with `--no-rejoin`.
     let joiner = Event::Begin { start: Start::Archive, phase: Phase::Joining, member: Some(70) };
     assert_eq!(said_of(Membership::new(true, true), joiner).1, Some(Seek));
 }
@@ -577,7 +577,8 @@ impl Walk {
                 _ => {}
             }
         }
-        // The state machine can always continue, except while it waits for a person.
+        // The state machine is never stuck: some event is still due, unless it has stopped on
+        // purpose.
         let one = &self.one;
         let waits = one.in_hand().is_some() || one.until().is_some() || one.looks().is_some();
         assert!(waits || one.awaits_order() || self.killed || self.rests, "stuck: {one:?}");

@@ -1,9 +1,11 @@
 //! The keys of the cluster in the store, and the JSON records stored under them.
+//! [`crate::cluster::leader::writes`] shows which host writes which record.
 //!
-//! Parsing returns `None` for a record that this quorate version cannot read. A field has a default
-//! only if the records of older versions lack that field. Deadlines are not stored as times of day,
-//! since the clocks of hosts differ. A deadline is a number of seconds, counted from when a host
-//! first sees the record. [`crate::cluster::leader::writes`] shows which host writes which record.
+//! Hosts may run different quorate versions. Parsing returns `None` for a record that this version
+//! cannot read. Use `#[serde(default)]` only for fields that older versions did not write.
+//!
+//! The clocks of hosts differ, so a deadline is never stored as a time of day. It is a number of
+//! seconds, counted from when a host first sees the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +41,7 @@ pub fn change() -> String {
     format!("{PREFIX}change")
 }
 
-/// The key of the record that explains why the controller makes no further change.
+/// The key of the controller's report on why it currently leaves the membership as it is.
 pub fn decision() -> String {
     format!("{PREFIX}decision")
 }
@@ -79,7 +81,7 @@ pub fn member(id: u64) -> String {
     format!("{}{}", members(), show_id(id))
 }
 
-/// The prefix of all revoked certificates.
+/// The key prefix of the records of revoked certificates.
 pub fn revocations() -> String {
     format!("{PREFIX}revoked/")
 }
@@ -89,7 +91,7 @@ pub fn revoked(key: &str) -> String {
     format!("{}{key}", revocations())
 }
 
-/// One kind of key that exists once per host.
+/// The kinds of key that each host can have, such as `host/h1` and `away/h1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PerHost {
     /// A running agent's claim to its name.
@@ -102,7 +104,7 @@ pub enum PerHost {
     Leave,
     /// A planned absence of a host.
     Away,
-    /// The waiting period of a host that failed to join.
+    /// How long a host must wait after a failed join before it may try again.
     Quarantine,
     /// A person's command to a host's agent, such as a restart.
     Order,
@@ -209,7 +211,8 @@ pub struct HostRecord {
     /// The kernel's boot ID. It shows whether the machine or only the agent has restarted.
     #[serde(default)]
     pub boot: String,
-    /// Distinguishes the agent's state directory from a copy on the same machine.
+    /// The inode number of the state directory's lock file. A copy of the directory on the same
+    /// machine has a different number.
     #[serde(default)]
     pub place: String,
     /// The process ID of the agent.
@@ -321,7 +324,8 @@ pub struct ChangeRecord {
     pub by: String,
     /// Seconds since 1970, for display only.
     pub started: u64,
-    /// The reason, as text. A controller also uses this text to recognise a failed join.
+    /// The reason, as text. The controller compares this text with fixed strings to recognise the
+    /// removal of a host that failed to join.
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]
@@ -338,7 +342,7 @@ pub fn change_deadline() -> u64 {
 pub struct NominateRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The number of the change that added the member.
+    /// The sequence number of the change that added the member.
     pub seq: i64,
     /// The member's id.
     #[serde(with = "hex")]
@@ -417,8 +421,8 @@ pub struct LeaveRecord {
     pub member: u64,
     /// `leave` or `disk-lost`.
     pub reason: String,
-    /// After this number of seconds, the request expires. Without a deadline, the request stays
-    /// until the member has left.
+    /// How many seconds the request is valid, counted from when the controller first sees it. If
+    /// `None`, the request is valid until the member has left.
     #[serde(default)]
     pub deadline: Option<u64>,
 }

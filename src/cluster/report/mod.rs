@@ -67,7 +67,8 @@ pub struct Cluster {
     pub hosts: Vec<HostReport>,
     /// A note for people.
     pub note: Option<String>,
-    /// Whether the store could be read. If not, the report lists only the etcd members.
+    /// Whether reading the store succeeded. After a failure, the report lists only the etcd
+    /// members.
     pub readable: bool,
     /// Describes which writes are restricted; `None` while authentication is disabled.
     #[serde(default)]
@@ -118,7 +119,7 @@ pub struct MemberReport {
     pub health: Option<Health>,
     /// The URLs for clients.
     pub client: Vec<String>,
-    /// The URLs for the other members.
+    /// This member's peer URLs.
     pub peer: Vec<String>,
 }
 
@@ -209,8 +210,9 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
     }
 }
 
-/// Describes which hosts have restricted write access, if authentication is enabled. Members may
-/// write everything, since they have etcd's data and the CA's key.
+/// Describes which hosts have restricted write access. Returns `None` if authentication is
+/// disabled. Members are never restricted: they have etcd's data and the CA's key, and could bypass
+/// any limit.
 fn protected(view: &ClusterView, records: &Records) -> Option<String> {
     records.auth.as_ref().filter(|auth| auth.on)?;
     let members: Vec<&str> = view.members.iter().map(|one| one.host.as_str()).collect();
@@ -263,8 +265,8 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
     hosts
 }
 
-/// Returns the host name of a member, from the member's nomination record or else from its etcd
-/// name.
+/// Returns the host name of a member. The name comes from the record that asked the host to join.
+/// Without such a record, it comes from the member's name in etcd.
 fn named(member: &MemberView, records: &Records) -> String {
     let ordered =
         records.nominations.iter().find(|(_, order)| show_id(order.record.member) == member.id);
@@ -300,7 +302,8 @@ fn blank(name: &str, records: &Records) -> HostReport {
     HostReport { host: name.into(), role, agent, ..HostReport::default() }
 }
 
-/// Returns why a host keeps its present role. The reasons that the controller has given come first.
+/// Returns the reasons why a host keeps its present role. The list starts with the controller's
+/// reasons.
 fn reasons(
     host: &HostReport,
     facts: &Facts<'_>,

@@ -148,8 +148,8 @@ impl Scene {
         self.records().volunteers.insert(name, versioned(offer));
     }
 
-    /// Makes a voter fail: it has not answered for seven minutes, and no agent claims its host name
-    /// any more.
+    /// Simulates the failure of voter `n`. Its etcd has not answered for seven minutes, and its
+    /// agent's record has expired.
     fn lose(&mut self, n: u64) {
         let wanted = id(n);
         let member = self.view().members.iter_mut().find(|m| m.id == wanted).unwrap();

@@ -41,7 +41,8 @@ pub enum Request {
         seconds: u64,
         /// How many hosts may use the token.
         uses: u16,
-        /// The names and addresses that the hosts may share.
+        /// DNS names and IP addresses that several users of the token may have in their
+        /// certificates, for example behind NAT.
         shared: Vec<String>,
     },
     /// A new token for a machine that deploys without an agent.
@@ -83,7 +84,7 @@ pub enum Request {
     Away {
         /// The host name.
         host: String,
-        /// The duration in seconds; 0 cancels the absence.
+        /// How many seconds the host will be absent; 0 cancels an earlier announcement.
         seconds: u64,
     },
     /// Restart the agent of a host.
@@ -168,8 +169,8 @@ pub struct StoreAccess {
     pub cluster: Option<u64>,
     /// Whether quorate agents run the etcd members; `false` for an external etcd cluster.
     pub ours: bool,
-    /// A URL and a host name. The certificate of the server at this URL is verified against that
-    /// name, instead of the host in the URL.
+    /// A pair `(url, name)`. The server at `url` must present a certificate for `name`, instead of
+    /// a certificate for the host part of `url`.
     pub alias: Option<(String, String)>,
     /// The trusted CA in PEM form.
     pub authority: Option<String>,
@@ -179,7 +180,7 @@ pub struct StoreAccess {
     pub user: Option<(String, Secret)>,
 }
 
-/// The result of a membership change, or its plan.
+/// The answer to a request for a membership change. After a dry run, it describes only the plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
     /// The desired size, if the request concerned the size.

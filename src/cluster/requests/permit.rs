@@ -20,14 +20,14 @@ pub struct RequestContext {
     pub records: Records,
 }
 
-/// An allowed request about a host.
+/// The effects of an operator's request that has passed the checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permitted {
     /// The host's member ID, if the host is a member.
     pub member: Option<u64>,
     /// The resulting changes.
     pub plan: Plan,
-    /// Notes that the operator should read before the change.
+    /// Remarks for the operator to read before the change.
     pub notes: Vec<String>,
 }
 
@@ -39,7 +39,8 @@ enum HostPosition<'a> {
 }
 
 impl RequestContext {
-    /// Returns the claim to this host name, or `None` if no running agent holds it.
+    /// Looks up the [`NameClaim`] of the agent on `host`. Returns `None` if no running agent holds
+    /// one.
     pub fn claim(&self, host: &str) -> Option<NameClaim> {
         let found = self.records.hosts.get(host)?;
         Some(NameClaim { lease: found.lease?, revision: found.revision })
@@ -174,8 +175,8 @@ pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitt
             (voter.id, plan.clone(), fewer(&plan))
         }
     };
-    // A name claim outlives its agent by some seconds. So the host counts as running only if its
-    // member also answers.
+    // After a host has crashed, its key in the store remains until the lease expires. So the key
+    // alone does not prove that the host is running. The host's etcd must also answer.
     let is_down = known.seen.voters.iter().any(|voter| voter.id == id && !voter.up);
     notes.push(match known.claim(host).is_some() && !is_down {
         true => {
@@ -322,7 +323,7 @@ mod tests {
 
     #[test]
     fn killed_voter_is_not_described_as_running() {
-        // The name claim of h3 lasts for some seconds after the host has failed.
+        // After h3 has failed, its key remains in the store for some seconds.
         let note = |states| {
             let removal = judge(&seen(states), "h1 h2 h3", |known| remove(known, "h3", true));
             removal.unwrap().notes.pop().unwrap()

@@ -19,8 +19,8 @@ pub enum NextRestart {
     Done,
 }
 
-/// Returns each agent's start time, as it is before the rolling restart begins. An agent has
-/// restarted once its start time has changed.
+/// Returns each agent's start time. Call this before the rolling restart begins. A different start
+/// time later shows that the agent has restarted.
 pub fn before(report: &Report) -> BTreeMap<String, u64> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
     hosts.filter_map(|one| Some((one.host.clone(), one.agent.as_ref()?.started))).collect()
@@ -69,7 +69,8 @@ pub fn next(
             Err(why) => NextRestart::Wait(why),
         };
     };
-    // Restart an unhealthy host at once: waiting would not help, and its member is down anyway.
+    // Restart an unhealthy host at once. Its etcd is already down, so the restart costs no vote,
+    // and waiting would not help.
     if !up(first) && first.agent.is_some() {
         return NextRestart::Restart(first.host.clone());
     }

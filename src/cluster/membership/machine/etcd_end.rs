@@ -10,13 +10,12 @@ use crate::cluster::membership::{Command, Follows, Health, Wording};
 use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::status::Role;
 
-/// The status reports a missing leader once the member has had no leader for this long.
+/// After this long without a leader, the agent reports the problem in its status.
 const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// The reason for archiving the data after a failed attempt to create a cluster. It becomes part of
-/// the archive's name.
+/// A label in the name of an archive. It marks the data of a failed attempt to create a cluster.
 const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.
@@ -73,16 +72,17 @@ impl Membership {
         }
     }
 
-    /// Kills an etcd that is still starting. This happens if etcd has the wrong IDs, if it found no
-    /// leader in time, or if the controller cancelled the join.
+    /// Kills an etcd that is still starting. There are three reasons: etcd reports an unexpected
+    /// cluster ID or member ID, it found no leader in time, or the controller cancelled the join.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
             // It is safe to create the cluster again. No host can have joined, since the cluster's
             // records are not written yet.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
-            // An existing member keeps its data and only restarts etcd. If the IDs were wrong, they
-            // may have come from another etcd that listens on this host's port.
+            // An existing member keeps its data and only restarts etcd. An unexpected cluster ID or
+            // member ID does not prove that the data is wrong. The answer may have come from
+            // another etcd that listens on this host's port.
             _ => (Command::Say(Role::Blocked, why), Then::Again),
         };
         let mut all = vec![said];
@@ -102,8 +102,8 @@ impl Membership {
         now: Duration,
     ) -> Vec<Command> {
         let then = match self.stage {
-            // etcd can fail as early as the stage `Spawning`. This happens if the member's data are
-            // missing.
+            // In the stage `Spawning`, this event means that etcd could not start because the
+            // member's data are missing.
             Stage::Spawning
             | Stage::Starting { .. }
             | Stage::Accepting { .. }
@@ -128,8 +128,8 @@ impl Membership {
         }
     }
 
-    /// Handles a removal that this host's etcd has not noticed: the other members no longer list
-    /// this member.
+    /// Handles the case that this member was removed from the cluster without its etcd noticing.
+    /// The other members no longer list it.
     pub(crate) fn unlisted(&mut self) -> Vec<Command> {
         if !matches!(self.phase, Phase::Member | Phase::Leaving) {
             return Vec::new();
@@ -154,8 +154,8 @@ impl Membership {
             AfterExit::Rejoin(REMOVED) => {
                 (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
             }
-            // Ask for the removal of this member. Otherwise other hosts could join only after this
-            // host's failed join has timed out.
+            // Ask the controller to remove this member now. Only one host can join at a time, so
+            // the next host would otherwise have to wait for this join to time out.
             AfterExit::Rejoin(FAILED) => {
                 (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
             }

@@ -14,24 +14,25 @@ use crate::cluster::topology::status::Role;
 /// How long a joining member may take to find the leader. Without this limit, a peer that hangs
 /// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
-/// How long the first member may take to become the leader. The limit matters if etcd was killed
-/// before it wrote its first entries. In that case, the log contains no voters, so no election can
-/// succeed.
+/// How long the first member may take to become the leader. After that, the agent creates the
+/// cluster again. This is needed if etcd was killed before it wrote its first raft entries. The
+/// raft log then lists no voters, so no election can succeed.
 const FOUND: Duration = Duration::from_secs(15);
 /// The time limit for correcting this host's URLs in the member list before etcd starts.
 const READDRESS: Duration = Duration::from_secs(2);
-/// The first and the longest pause before etcd starts again.
+/// The pause before etcd restarts, as `(initial, maximum)`. The pause doubles with each restart.
 pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
-/// The pause after a failed write to the state directory. A person may solve the problem meanwhile.
+/// The pause after a failed write to the state directory. It gives an operator time for a repair.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The delay before etcd restarts after a failure that needs an operator. The values are the
-/// initial delay and how many times it doubles. The agent retries even after such a failure,
-/// because disk space may be freed or the other members may regain a quorum. The delay becomes long
-/// enough for the controller to replace a member that keeps failing.
+/// The delay before etcd restarts after a failure that needs an operator, as `(initial delay,
+/// maximum number of doublings)`.
+///
+/// Retrying is still useful, because disk space may be freed or the other members may regain a
+/// quorum. The doubling keeps a failing member down long enough for the controller to replace it.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
-/// After a failed join, a host must wait before it can be nominated again. These are the first and
-/// the longest pause, in seconds.
+/// How many seconds a host waits after a failed join before it may try again, as `(initial,
+/// maximum)`. The time doubles with each failure.
 const REST: (u64, u64) = (5, 300);
 
 /// Reasons for discarding a member. They appear in the names of data archives and in leave
@@ -79,7 +80,7 @@ pub(super) enum Stage {
         /// The member list has this host's current URLs.
         listed: bool,
     },
-    /// etcd was killed. The value is the next step after its exit.
+    /// etcd was killed. The value says what to do once etcd has exited.
     Ending(Then),
     /// The state machine waits before it starts etcd again.
     Pausing {
@@ -117,7 +118,7 @@ pub struct Membership {
     member: Option<u64>,
     /// The running command whose result is still pending.
     in_hand: Option<Command>,
-    /// When to repeat the `in_hand` command after a failed write to the state directory.
+    /// When to repeat the pending command after a failed write to the state directory.
     retry: Option<Duration>,
     /// The sequence number of the last nomination that this host acted on. If the resulting join
     /// fails, the host does not act on the same nomination again.
@@ -181,8 +182,9 @@ impl Membership {
         }
     }
 
-    /// Whether the I/O layer has to report changes of this host's name claim. When the claim
-    /// expires, the host's offer to run etcd expires too.
+    /// Whether the I/O layer has to send [`Event::Claim`] when this host loses or regains its name
+    /// in the store. The host's offer to run etcd is deleted along with the name, and must be
+    /// rewritten.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
@@ -235,7 +237,8 @@ impl Membership {
             Start::FoundAgain | Start::Spawn => self.run(now),
             Start::Archive => self.archive(REMOVED),
             Start::DiskLost | Start::FinishLeaving => self.give_up(DISK_LOST),
-            // The `Start::Refuse…` variants never reach this arm, since the agent exits first.
+            // The `Start::Refuse…` variants never get here: they make the agent exit before it
+            // starts this state machine.
             _ => self.seek(),
         }
     }
@@ -248,8 +251,9 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // The controller prefers spares with older offers to run etcd. After a failed join,
-                // this host's offer gets the current time, so that other spares are tried first.
+                // Among the spares, the controller picks the oldest offer first. After a failed
+                // join, this host's offer gets the current time, so that other spares are tried
+                // first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),
@@ -304,8 +308,8 @@ impl Membership {
             _ => Role::Client,
         };
         if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
-            // The request to remove this member got no answer, so start etcd again. The member may
-            // have become a voter, and the other voters may need it for a quorum.
+            // The request to remove this member got no answer. Perhaps the member has already
+            // become a voter, and the other voters have no quorum without it. So start etcd again.
             self.fails = self.fails.saturating_sub(1);
             self.pause(now);
         }
@@ -316,8 +320,8 @@ impl Membership {
         match (self.stage, order) {
             (Stage::Offered { .. }, Some(order)) if self.failed != Some(order.seq) => {
                 (self.failed, self.member) = (Some(order.seq), Some(order.member));
-                // A new nomination starts with a new member list and empty data, so earlier
-                // failures no longer count.
+                // The host now joins as a new member, with a new member list and no data. So etcd's
+                // earlier failures no longer count.
                 (self.streak, self.pause) = (Streak::default(), BACKOFF.0);
                 self.hand(Stage::Following, Command::Follow)
             }
@@ -337,15 +341,15 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // The member list was not corrected in time, but start etcd anyway. This etcd connects
-            // to the other members itself, so they need not know its new URLs yet.
+            // The member list still has this host's old URLs, but start etcd anyway. Outgoing
+            // connections to the other members work without the correction.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }
     }
 
-    /// How long a starting etcd may be without a leader. An existing member that restarts may wait
-    /// for ever.
+    /// The time limit for a starting etcd to find a leader. There is no limit for an existing
+    /// member that restarts.
     fn patience(&self) -> Option<Duration> {
         match self.phase {
             Phase::Joining => Some(JOIN),

@@ -27,8 +27,8 @@ const POLL: Duration = Duration::from_millis(30);
 /// If this many consecutive polls return the same member list, etcd is assumed to have read its
 /// whole write-ahead log.
 const SAME: u32 = 5;
-/// How long to wait for etcd to apply its log, if etcd does not report its progress. This is ample,
-/// because etcd writes its data to disk ten times a second.
+/// How long to wait for etcd to apply its log, if etcd does not report its progress. This is ample.
+/// A running etcd saves its database ten times a second, so few log entries are left to apply.
 const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
@@ -41,14 +41,14 @@ const PEER: &str = "peer:0";
 /// A running temporary etcd that other hosts cannot reach.
 pub(crate) struct Private {
     running: Running,
-    /// The thread that started etcd. Dropping this value ends the thread, and the kernel then stops
-    /// etcd.
+    /// The thread that started etcd. Dropping this value ends the thread. The kernel then sends
+    /// etcd its parent-death signal, SIGTERM.
     _spawner: process::Spawner,
     /// An open descriptor of the directory that contains the sockets. Clients connect through
     /// `/proc/self/fd`, since the path of a socket is limited to about a hundred bytes.
     _sockets: File,
-    /// Temporary certificates for this etcd. They are needed if the store might have authentication
-    /// enabled.
+    /// Temporary certificates for this etcd. If authentication is enabled in the data, the recovery
+    /// needs them to connect as `root`.
     secured: Option<tls::throwaway::Throwaway>,
     /// The client URL. etcd starts to answer at this URL only after a leader has been elected.
     pub(crate) url: String,
@@ -71,7 +71,9 @@ impl Private {
         let opened = prepared.map_err(|e| format!("{}: {e}", sockets.display()))?;
         let url = |name| format!("unix:///proc/self/fd/{}/{name}", opened.as_raw_fd());
         let (url, early) = (url(CLIENT), url(PEER));
-        // Only a cluster with its own CA can have authentication enabled.
+        // Connecting as `root` takes a certificate if authentication is enabled. quorate enables
+        // authentication only in clusters with their own CA, so other clusters need no
+        // certificates.
         let by_authority = tls::given(folder.path()).authority.exists();
         let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));
@@ -93,7 +95,7 @@ impl Private {
             client: &identity.client,
             peer: &identity.peer,
             // Only this process talks to this etcd. So etcd needs no revocation list, and need not
-            // check for member certificates.
+            // check that its peers are members.
             tls: files.as_ref(),
             revoked: None,
             members_only: false,

@@ -38,21 +38,21 @@ const TELL_AGAIN: Duration = Duration::from_secs(10);
 /// How many signals can be queued for the supervising task. The agent sends only SIGTERM and
 /// SIGKILL, once each.
 const ORDERS: usize = 4;
-/// How long a program may take to print its version. etcd takes 40 ms, but it takes longer when
-/// hundreds of agents start at once on a small machine.
+/// How long a program may take to print its version. etcd normally takes 40 ms, but much longer
+/// when hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The nice value for `etcd --version` if the result is not urgent. This is the lowest priority, so
-/// that more urgent processes run first when many agents start on one machine.
+/// The niceness of `etcd --version` when the agent is in no hurry. 19 is the lowest priority. When
+/// many agents start on one machine, it lets more urgent processes run first.
 const LAST: i32 = 19;
-/// How long the version check may take at the lowest priority. A busy machine may never run a
-/// process that has this priority. So after this time, the check is repeated at normal priority.
+/// The time limit for running `etcd --version` with the niceness [`LAST`]. On a busy machine, such
+/// a process can starve. So after this time, the command is repeated at normal priority.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long an orphaned etcd may take to exit after SIGTERM.
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
 
-/// Runs the hidden subcommand: `PARENT PROGRAM ARGS...`. It replaces this process with `PROGRAM`,
-/// and asks the kernel to stop `PROGRAM` when the agent exits. The function returns only on
-/// failure.
+/// Implements the hidden subcommand `etcd-child PARENT PROGRAM ARGS...`, where `PARENT` is the
+/// agent's process ID. Asks the kernel to stop this process when the agent exits, and then executes
+/// `PROGRAM`. Returns only on failure.
 pub fn exec_child(args: Vec<OsString>) -> io::Error {
     let mut args = args.into_iter();
     let parent = args.next().and_then(|a| a.to_str().and_then(|t| t.parse::<i32>().ok()));
@@ -98,8 +98,10 @@ impl Found {
 }
 
 /// Finds etcd: first at the path `given`, then at `QUORATE_ETCD`, then on `PATH`. Fails if `given`
-/// or `QUORATE_ETCD` names an unusable program. If `hurry` is false, `etcd --version` is first
-/// tried at the lowest CPU priority.
+/// or `QUORATE_ETCD` names an unusable program.
+///
+/// The function runs `etcd --version` to check the program. If `hurry` is false, this command runs
+/// at the lowest CPU priority, and is repeated at normal priority if it takes too long.
 pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, StartError> {
     let named = std::env::var_os("QUORATE_ETCD").filter(|name| !name.is_empty());
     if let Some(path) = given.map(Path::to_path_buf).or(named.map(PathBuf::from)) {
@@ -119,7 +121,7 @@ pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, Sta
     })
 }
 
-/// Asks the program at `path` for its version. The inner error means that the version is too old.
+/// Asks the program at `path` for its version. Returns `Ok(Err(_))` if the version is too old.
 async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, StartError> {
     let refuse = |why| StartError::NoEtcd { why: format!("{} {why}", path.display()) };
     let mut output = None;
@@ -175,7 +177,7 @@ pub(crate) fn scrubbed(mut command: Command) -> Command {
 type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
 /// The only thread that starts children. The kernel sends the parent-death signal as soon as the
-/// thread that started the child ends, even if the process keeps running. The threads of tokio may
+/// thread that started the child ends, even if the agent keeps running. The threads of tokio may
 /// end early, so they must not start children.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
@@ -189,7 +191,7 @@ impl Spawner {
         std::thread::Builder::new().name("etcd-spawner".into()).spawn(move || {
             let _runtime = runtime.enter();
             for (mut command, answer) in inbox {
-                // If the caller no longer waits, the child is dropped, which kills it.
+                // If the caller no longer waits, the `Child` is dropped. That kills the process.
                 drop(answer.send(command.spawn()));
             }
         })?;
@@ -259,7 +261,7 @@ impl Running {
 
 /// The settings for starting etcd.
 pub(crate) struct Start<'a> {
-    /// The quorate program, which starts etcd through [`SUBCOMMAND`].
+    /// The quorate program. Its [`SUBCOMMAND`] sets the parent-death signal and then executes etcd.
     pub(crate) via: &'a Path,
     /// The etcd program.
     pub(crate) program: &'a Path,

@@ -36,7 +36,7 @@ pub(crate) struct Rpc {
 struct Refused;
 
 impl Rpc {
-    /// Starts without connections.
+    /// Creates a client. Connections are opened on first use.
     pub(crate) fn new(access: Arc<Access>) -> Self {
         Rpc { access, clients: Mutex::default() }
     }
@@ -114,9 +114,11 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port. etcd answers on this port even
-    /// if it has not had a leader yet. The function asks for the member list first, to check that
-    /// etcd has read its own membership from its log. etcd 3.4 panics if a status request arrives
-    /// before the membership has been read. From 3.6 on, the peer port serves only the member list.
+    /// if it has not had a leader yet. From 3.6 on, the port serves only the member list, so the
+    /// returned status contains only the cluster ID and member ID.
+    ///
+    /// The status is requested only after the member list contains `id`. etcd 3.4 panics if a
+    /// status request arrives before it has read its own membership from its log.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {
@@ -126,7 +128,7 @@ impl Rpc {
         Some(self.probe(url).await.unwrap_or(there))
     }
 
-    /// Returns the cluster ID and the members, as a peer port lists them.
+    /// Asks the peer port at `url` for the cluster ID and the member list.
     pub(crate) async fn members_early(&self, url: &str) -> Option<(u64, Vec<Member>)> {
         match self.members(url).await {
             Some(listed) => Some(listed),

@@ -1,5 +1,5 @@
 //! Saves snapshots of the store through a member, checks them, and keeps a few in the state
-//! directory. On a nearly full disk, snapshots are removed before etcd runs out of space.
+//! directory. On a nearly full disk, snapshots are removed to leave space for etcd.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -126,7 +126,8 @@ pub(in crate::cluster::shell) async fn save_from_any(
     Err(last)
 }
 
-/// Checks that a new snapshot leaves enough space for etcd, and removes older ones if necessary.
+/// Checks that the disk has room for a new snapshot, plus a reserve for etcd. Removes old snapshots
+/// if necessary.
 async fn has_room(agent: &Context, url: &str, folder: &Path) -> Result<(), String> {
     let size = agent.rpc.probe(url).await.map_or(0, |probe| probe.db_bytes);
     let needed = size.saturating_add(RESERVE);
@@ -186,8 +187,8 @@ fn folder(state: &Path) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Removes the oldest snapshots, but never the one that was just `saved`. That file can look like
-/// the oldest: if the clock was once ahead, older files have later times in their names.
+/// Removes the oldest snapshots, judging by the times in their names. The new file `saved` is
+/// always kept. After the clock has been set back, its name could make it look like the oldest.
 fn prune(folder: &Path, saved: &Path) -> io::Result<()> {
     let surplus = snapshot::surplus(&names_in(folder)).into_iter().map(|name| folder.join(name));
     surplus.filter(|path| path != saved).try_for_each(fs::remove_file)
