@@ -3,9 +3,13 @@
 
 use crate::cluster::records::keys::ChangeKind;
 
-/// Kills this agent if `QUORATE_FAULT` is set to `step`. With the value `STEP@FILE`, the agent dies
-/// only if it can delete `FILE`. Only one agent can delete the file, so a test can kill just one of
-/// several agents. With the value `STEP!`, only the calling task panics.
+/// Marks a place where a test can inject a crash. The variable `QUORATE_FAULT` selects the place by
+/// its name, `step`. For example, `point("spawned")` reacts to these values:
+///
+/// - `spawned`: the agent is killed.
+/// - `spawned@FILE`: the agent is killed if it can delete `FILE`. Only one agent can delete the
+///   file, so a test can kill just one of several agents.
+/// - `spawned!`: the calling task panics.
 pub(crate) fn point(step: &str) {
     if !cfg!(debug_assertions) {
         return;
@@ -18,8 +22,8 @@ pub(crate) fn point(step: &str) {
     }
 }
 
-/// A fault point in a membership change by the controller. The name of the step consists of the
-/// kind of change and its progress: `add-opened`, `promote-made`, `remove-closed` and so on.
+/// Calls [`point`], so that a test can crash the controller during a membership change. The name
+/// that it passes joins `kind` and `done`, as in `add-opened`, `promote-made` or `remove-closed`.
 pub(super) fn change(kind: ChangeKind, done: &str) {
     if cfg!(debug_assertions) {
         let kind = match kind {

@@ -1,5 +1,5 @@
-//! Keeps the rest of the agent from using the store while a new cluster forms. Store requests would
-//! slow down the members that are joining. The delay is a few seconds at most.
+//! While a new cluster forms, lets only the agent's cluster tasks use the store. Other requests
+//! would slow down the members that are joining. The other tasks wait a few seconds at most.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,16 @@ use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::records::keys;
 use crate::store::{Change, Entry, Store, StoreError};
 
-/// The longest time that the rest of the agent waits for a new cluster. Seven hosts form a cluster
-/// in less time.
+/// How long a new host waits at most for the cluster to form, before it uses the store for other
+/// work. Seven hosts form a cluster in less time.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
-/// Waits for the first attempt to claim the host name, and then lets the rest of the agent use the
-/// store. A new host also waits until the cluster has stopped adding members, because many hosts
-/// may have started together. This second wait is skipped with an external etcd.
+/// Decides when tasks outside the cluster module may start to use the store. They always wait for
+/// the first attempt to claim the host name.
+///
+/// On a new host, they also wait until the cluster has stopped adding members. Many hosts may have
+/// started together, and their requests would slow down the members that are joining. This second
+/// wait is skipped with an external etcd.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
     let mut named = agent.signals.named.subscribe();
@@ -31,8 +34,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     std::future::pending().await
 }
 
-/// Waits until the controller reports that no host is joining. If this host can run etcd, the
-/// report must also show that the controller knows this host.
+/// Waits until the controller reports that no host is joining. A host that can run etcd may be the
+/// next to join. Such a host accepts only a report that already takes it into account.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

@@ -27,7 +27,8 @@ use crate::store::Store;
 /// After a clean stop, a host may be absent for this long before it counts as dead.
 const AWAY: Duration = Duration::from_secs(600);
 
-/// How often the only voter polls the member list while it waits for a replacement.
+/// The interval for polling the member list, while the last voter waits for another host to take
+/// over.
 const LOOK: Duration = Duration::from_millis(300);
 
 /// Runs the shutdown steps for this host. `wish` is the shutdown mode, which says for example
@@ -138,8 +139,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return Event::Failed };
     let voters: Vec<_> = members.iter().filter(|m| !m.learner).collect();
     let alone = voters.len() == 1 && voters.iter().any(|m| m.id == serving.member);
-    // This member is the only voter. Predict whether a request to leave would make the controller
-    // replace this member. `plan` uses the same rules as the controller.
+    // The only voter can leave only if another host replaces it. Simulate the controller's
+    // decisions to find out whether that would happen.
     if alone
         && let Some(seen) = leader::observation(agent).await
         && plan::lets_go(&seen, serving.member)
@@ -147,8 +148,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
         return Event::Heir;
     }
     let seen = agent.status.borrow().cluster.as_ref().is_some_and(|c| c.quorum);
-    // If the last status shows no quorum, probe the voters: some may have joined after that status
-    // was read.
+    // The cached status may be outdated: it can show no quorum although more voters have joined
+    // since. So ask the voters directly before concluding that there is no quorum.
     let quorum = seen || answering(agent, serving, &voters).await >= quorum(voters.len());
     Event::Seen { alone, quorum }
 }
@@ -159,9 +160,9 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
-        // Add the other voters as endpoints. After the local etcd has exited, this host can release
-        // its host name only through them. The host that created the cluster may know no other
-        // endpoint yet.
+        // Add the other voters as endpoints. The agent still has to release this host's name in the
+        // store after the local etcd has exited. If this host created the cluster, the local etcd
+        // may be its only endpoint so far.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }
@@ -258,9 +259,9 @@ async fn note_absence(agent: &Context) -> bool {
         seconds: AWAY.as_secs(),
         why: "the agent was stopped".into(),
     };
-    // Keep an existing absence record if it allows a longer absence. Only `quorate cluster away`
-    // can have written such a record. A stop also writes a record, but the agent removes that
-    // record at its next start.
+    // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
+    // record. An existing record cannot come from an earlier shutdown, because the agent deletes
+    // the record whenever it starts.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

@@ -58,8 +58,8 @@ pub struct Config {
     pub flags: ClusterSettings,
     /// The etcd program. If `None`, the agent uses `QUORATE_ETCD` or searches `PATH`.
     pub etcd_path: Option<PathBuf>,
-    /// The quorate program whose hidden subcommand `etcd-child` starts etcd. The default is the
-    /// running program.
+    /// The path of the quorate program. The agent starts etcd through this program's hidden
+    /// subcommand `etcd-child`. The default is the running program.
     pub child_program: Option<PathBuf>,
 }
 
@@ -72,9 +72,11 @@ pub struct ClusterSettings {
     pub client_urls: Vec<String>,
     /// `--server-urls`: where etcd serves peers; the default is loopback.
     pub server_urls: Vec<String>,
-    /// `--advertise-client-urls`: client URLs that other hosts use; the default is the client URLs.
+    /// `--advertise-client-urls`: where other hosts reach this host's etcd as clients. The default
+    /// is the value of `--client-urls`.
     pub advertise_client_urls: Vec<String>,
-    /// `--advertise-server-urls`: peer URLs that other members use; the default is the peer URLs.
+    /// `--advertise-server-urls`: where other members reach this host's etcd. The default is the
+    /// value of `--server-urls`.
     pub advertise_server_urls: Vec<String>,
     /// `--ideal-cluster-size`; the default is [`IDEAL_SIZE`]. Only the host that creates the
     /// cluster writes this value to the store.
@@ -101,8 +103,8 @@ pub struct ClusterSettings {
     /// `--insecure-network`: allow `http://` URLs even if other machines can reach them.
     pub insecure_network: bool,
     /// `--dead-after`: how long a voter must be unreachable before the controller replaces it. The
-    /// default is [`DEAD_AFTER`]. The controller also waits until the voter's agent has lost the
-    /// claim to its host name. Only the value on the controller's host takes effect.
+    /// default is [`DEAD_AFTER`]. The controller also waits until the lease of the voter's agent
+    /// has expired in the store. Only the value on the controller's host takes effect.
     pub dead_after: Option<Duration>,
     /// Certificates, token and password.
     pub tls: TlsFlags,
@@ -254,7 +256,7 @@ struct LocalEtcd {
     program: Option<etcd::process::Program>,
     /// Why no usable etcd program was found. `None` if this host has one or does not need one.
     missing: Option<String>,
-    /// The program whose hidden subcommand starts etcd.
+    /// The quorate program. The agent starts etcd through its subcommand `etcd-child`.
     starter: PathBuf,
     spawner: etcd::process::Spawner,
     child: Mutex<Option<etcd::process::Running>>,
@@ -273,14 +275,13 @@ struct Signals {
     /// True once the rest of the agent may use the store. Until then, only the cluster tasks use
     /// it.
     others: watch::Sender<bool>,
-    /// The IDs of this host's etcd, while it serves clients.
+    /// The cluster ID and member ID of this host's etcd; `None` unless that etcd serves clients.
     serving: watch::Sender<Option<Serving>>,
-    /// The other members have a quorum, and this host's member is missing from their member list.
+    /// Signals that this host was removed: the other voters have a quorum and no longer list it.
     unlisted: Notify,
     /// The cluster may have changed since its status was last updated.
     news: Arc<Notify>,
-    /// This host's record has changed, so the key `host/NAME` must be written again. That key holds
-    /// the record and claims the host name.
+    /// Signals that this host's details have changed, so its key `host/NAME` must be written again.
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,

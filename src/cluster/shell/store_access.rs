@@ -10,7 +10,7 @@ use crate::cluster::tls::Secret;
 use crate::store::Store;
 use crate::store::etcd::{Access, Endpoints, EtcdStore, Exported};
 
-/// Returns the data that a command needs to connect like this agent.
+/// Returns this agent's store URLs and credentials, for use by a CLI command.
 pub(super) fn of(agent: &Context) -> StoreAccess {
     let Exported { tls, user, alias } = agent.tls.access.export();
     let secret = |text: &str| Secret::from(text);

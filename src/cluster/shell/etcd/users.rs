@@ -1,6 +1,8 @@
-//! Enables and disables authentication in etcd, and grants rights to hosts. With authentication,
-//! only `root` may change the membership. An agent can get a certificate for `root` only from the
-//! cluster's own CA. So authentication requires a cluster with its own CA.
+//! Enables and disables authentication in etcd, and grants rights to hosts.
+//!
+//! Authentication works only in a cluster that has its own CA. With authentication, only `root` may
+//! change the membership. So the controller needs a certificate for `root`, and it has to issue
+//! that certificate with the CA's key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -247,8 +249,8 @@ async fn tell(agent: &Context, on: bool, channels: BTreeSet<String>) -> Result<(
     agent.store.txn(txn).await.map(drop).map_err(|why| why.to_string())
 }
 
-/// Whether authentication is enabled. Sends a request that only `root` may make, but with this
-/// host's ordinary certificate. If etcd denies the request, authentication is enabled.
+/// Whether authentication is enabled. The function connects with this host's ordinary certificate,
+/// and sends a request that is reserved for `root`. A denial means that authentication is enabled.
 async fn asks(agent: &Context) -> Result<bool, String> {
     let Some((authority, own)) = agent.tls.shown() else { return Ok(false) };
     let access: Arc<Access> = Access::new(None);
@@ -256,8 +258,8 @@ async fn asks(agent: &Context) -> Result<bool, String> {
     let urls = agent.endpoints.urls();
     let mut last = "no client URL of the cluster is known".to_owned();
     for url in urls.iter().filter(|url| url.starts_with("https://")) {
-        // The agent connects to the listen address of the local etcd, but the certificate names the
-        // advertised address. So verify the certificate against the advertised address.
+        // The agent connects to the listen address of the local etcd, but etcd's certificate is for
+        // the advertised address. So verify the certificate against the advertised address.
         let advertised = agent.addresses.client.first().filter(|_| *url == agent.own_url);
         if let Some(host) = advertised.and_then(|one| Url::parse("", one, 1).ok()) {
             access.set_alias(url, &host.host);
@@ -301,7 +303,8 @@ async fn share(client: &mut Client) -> Result<(), String> {
     set(client, SHARED, &users::shared()).await
 }
 
-/// Creates an etcd user for a host. If `slots` is `None`, the host keeps its current export rights.
+/// Creates the etcd user of a host if it is missing, and sets the user's rights. `slots` lists the
+/// resource kinds that the host may export. With `None`, an existing user keeps all its rights.
 async fn admit(
     client: &mut Client,
     host: &str,

@@ -1,8 +1,8 @@
 //! The controller, which changes the membership. It runs in the agent on the etcd leader's host.
 //!
-//! An agent claims the controller role by writing a key to the store. It acts only until another
-//! agent writes a newer claim. It makes one change at a time, based on data that is at most 2 s
-//! old.
+//! An agent claims the controller role by writing a key to the store. The agent keeps the role
+//! until another agent overwrites that key. The controller makes one change at a time, based on
+//! data that is at most 2 s old.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,9 +36,9 @@ mod space;
 const CALM: Duration = Duration::from_secs(1);
 /// The shortest pause before the next check while a learner gets ready.
 const FORMING: Duration = Duration::from_millis(15);
-/// How long the controller collects events from the store before its next check. This delay applies
-/// only while a learner gets ready. Every new host causes several events. The delay costs nothing,
-/// because the next membership change has to wait for the learner anyway.
+/// While a learner is catching up, the controller waits this long between a store event and its
+/// next check. Every new host causes several events, and a single check then handles them all. The
+/// delay costs nothing, because the next membership change has to wait for the learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. The interval matters only until the
 /// learner opens its port. After that, a probe blocks until the learner answers.
@@ -84,7 +84,8 @@ struct LeaderMemory {
     keeper: SpaceHistory,
     /// The reasons why hosts have to wait for a membership change, as they were last logged.
     said: Vec<String>,
-    /// Whether the membership has changed since the history was last shortened.
+    /// Whether the membership has changed since the history of changes was last cut to [`HISTORY`]
+    /// entries.
     changed: bool,
 }
 
@@ -100,7 +101,8 @@ impl LeaderMemory {
         }
     }
 
-    /// Logs why hosts wait, whenever the reasons change.
+    /// Logs why hosts have to wait for a membership change. An unchanged reason is not logged
+    /// again.
     fn report(&mut self, decision: &Decision) {
         if decision.action.is_some() {
             return;
@@ -149,8 +151,9 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Runs the controller's checks while the local etcd serves clients. `written` is the explanation
-/// that this host last wrote to the store.
+/// Runs the controller's checks while the local etcd serves clients. The controller publishes its
+/// view of the cluster in the store, as an [`Explanation`]. `written` holds the last one from this
+/// host.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
     // Connect only to the local etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));
@@ -200,8 +203,9 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // Also wake up when `claim` changes. The watch on the store is not enough. When this host
-        // claims its name, the watch fires before `claim` is updated.
+        // Also wake up when the channel `claim` changes. When this host registers its name, the
+        // watch on the store fires before that channel is updated. The resulting check still finds
+        // no name, so it has to be repeated.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -213,8 +217,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     }
 }
 
-/// Waits until one of these learners answers. The other members are not probed, because they are at
-/// their busiest while learners join.
+/// Probes these learners until one of them answers. The other members are not probed, because they
+/// are at their busiest while learners join.
 async fn answer(agent: &Context, learners: &[String]) {
     tokio::time::sleep(FORMING).await;
     let each = learners.iter().map(|url| {
@@ -295,8 +299,8 @@ async fn look(
     }
 }
 
-/// Claims the role of the controller. Returns `None` if this host has not claimed its host name, if
-/// another host claimed the role first, or if the local etcd is too slow.
+/// Tries to make this agent the controller. Returns `None` if the host's name is not registered in
+/// the store, if another agent was faster, or if reading the cluster's state took over [`BRISK`].
 async fn claim(
     agent: &Context,
     store: &EtcdStore,
@@ -443,8 +447,7 @@ async fn go_on(
     Ok(LookOutcome::Acted)
 }
 
-/// Makes the membership change that `ticket` records, and then any changes that directly follow
-/// from it.
+/// Carries out the membership change described in `ticket`, and any changes that follow directly.
 async fn order(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -457,9 +460,11 @@ async fn order(
     Ok(LookOutcome::Acted)
 }
 
-/// Makes one membership change. If another change follows directly, returns the ticket (the stored
-/// record) of that change. If it is unclear whether etcd applied the change, the controller's next
-/// check finds out.
+/// Carries out the membership change described in `ticket`. If a second change follows directly,
+/// returns its record and the revision of that record.
+///
+/// If the request to etcd fails, etcd may still have applied it. The controller's next check finds
+/// out.
 async fn order_one(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -481,8 +486,8 @@ async fn order_one(
     match outcome {
         Ok(order) => {
             fault::change(ticket.kind, "made");
-            // If the change took long, the data of this check is outdated. In that case, do not
-            // decide on another change.
+            // The next change is based on the cluster state in `look`. If etcd was slow to answer,
+            // that state is outdated by now. In that case, drop the next change.
             let fresh = look.at.elapsed() <= FRESH;
             let next = change::next(ticket, look.seen, look.observation, now_seconds());
             let next = next.filter(|_| fresh);

@@ -1,6 +1,6 @@
 //! Frees space in etcd, as planned by [`crate::cluster::leader::space`]. The agent does this
-//! without claiming the controller role, because a full store would reject the claim. Skipping the
-//! claim is safe, because every step can be repeated.
+//! without becoming the controller first. That would take a write, which a full store rejects. It
+//! does no harm if two agents free space, because every step can be repeated.
 
 use std::time::{Duration, Instant};
 

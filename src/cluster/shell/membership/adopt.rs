@@ -1,6 +1,7 @@
-//! Handles an etcd that does not contain quorate's cluster record yet. If quorate agents run this
-//! etcd, the agent that created the cluster is about to write the record. In an external etcd, the
-//! first agent that connects writes the record.
+//! Handles an etcd in which the key `cluster` is still missing. There are two cases:
+//!
+//! - Agents run this etcd. Then the cluster is brand new, and its creator will write the key soon.
+//! - The etcd is external. Then the first agent that connects writes the key.
 
 use std::time::Duration;
 
@@ -36,8 +37,9 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
     timeout(FOUNDING, record).await.ok().flatten()
 }
 
-/// Returns the cluster's record, and writes it if necessary. Returns `None` if the write fails, or
-/// if the record must be written by the agent that created the cluster.
+/// Returns the cluster record of an external etcd, and writes the record if it is missing. Returns
+/// `None` if a request fails. Also returns `None` if the etcd turns out to be run by agents. In
+/// that case, only the cluster's creator may write the record.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;
@@ -45,8 +47,8 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let record = ClusterRecord {
         v: keys::VERSION,
         uuid: uuid::Uuid::new_v4().to_string(),
-        // etcd's cluster token is only needed to start a member, and agents start no members of an
-        // external etcd.
+        // The token is only needed to start an etcd member. With an external etcd, agents never do
+        // that.
         token: String::new(),
         created: now_seconds(),
         epoch: 0,

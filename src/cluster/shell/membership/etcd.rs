@@ -31,14 +31,14 @@ const LEARNER_POLL: Duration = Duration::from_millis(200);
 const VOTER_POLL: Duration = Duration::from_secs(1);
 
 /// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start.
-/// The member has lost acknowledged writes, so it must not vote in elections.
+/// The member has forgotten writes that it once acknowledged, so it must not vote in elections.
 pub(crate) fn is_forgetful(agent: &Context) -> bool {
     matches!(agent.folder.identity().phase, Phase::Member | Phase::Leaving)
         && agent.folder.data() != DataOwner::Ours
 }
 
-/// Handles the loss of this member's etcd data: waits until the other voters have a quorum, so that
-/// they can remove the member. Returns a description of the data loss.
+/// Waits until this member can be removed, after its etcd data was lost. The removal is possible
+/// once the other voters have a quorum. Returns a description of the data loss.
 pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
@@ -98,8 +98,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the poll
-/// interval that `after` selects.
+/// Asks the local etcd for its status. If the parameter `after` is set, the function sleeps first.
+/// Each [`ProbeTiming`] has its own sleep time.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,

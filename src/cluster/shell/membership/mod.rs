@@ -32,7 +32,7 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The name claim that this host held when it offered to run etcd.
+    /// This host's [`NameClaim`] at the time of its offer to run etcd.
     claim: Option<NameClaim>,
 }
 
@@ -104,7 +104,7 @@ struct MembershipRunner<'a> {
     agent: &'a Arc<Context>,
     machine: Membership,
     clock: Instant,
-    /// Events that the state machine must process before it waits for new events.
+    /// Queued events. The state machine processes them before the runner waits for anything else.
     happened: VecDeque<EventWithWords>,
     tell: Tell,
     events: mpsc::UnboundedReceiver<EventWithWords>,
@@ -117,12 +117,12 @@ struct MembershipRunner<'a> {
     pace: Option<ProbeTiming>,
     /// The last answer of this host's etcd to a probe.
     probe: Option<MemberStatus>,
-    /// Waits for a nomination of this host that is newer than `revision`.
+    /// Waits until this host's nomination changes after the store revision in the field `revision`.
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// `held` is the name claim that this host held when it offered to run etcd. `lost` completes
-    /// when that claim ends.
+    /// This host's [`NameClaim`] at the time of its offer to run etcd. The future in the field
+    /// `lost` completes when that claim ends.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }
@@ -166,8 +166,8 @@ impl<'a> MembershipRunner<'a> {
                 let tell = self.tell.clone();
                 Box::pin(async move {
                     let words = etcd::forgotten(agent, &tell).await;
-                    // Check etcd's data again, since an operator may have restored it during the
-                    // wait.
+                    // Check etcd's data again. An operator may have restored it while `forgotten`
+                    // was waiting for a quorum.
                     let gone = etcd::is_forgetful(agent);
                     let cause = if gone { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
                     EventWithWords::with(Event::ChildEnded { cause, others: true }, words)

@@ -1,13 +1,14 @@
 //! Updates the member list when this member's peer URLs have changed. A failed update is harmless,
-//! since this member can still connect to the other members. Learners are skipped, since etcd does
-//! not update their URLs correctly.
+//! since this member's outgoing connections still work. Learners are skipped, since etcd does not
+//! update their URLs correctly.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
-/// If the URLs are unchanged, the function sends no request. A request might go unanswered, because
-/// the other voters may have no quorum until this member starts.
+///
+/// A change is detected from the state directory, without asking the other voters. Asking them
+/// could delay every start, because they may have no quorum until this member runs.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

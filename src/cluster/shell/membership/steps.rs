@@ -1,7 +1,11 @@
-//! The steps of the membership state machine that use the state directory and the store. These
-//! steps create or find a cluster, offer to run etcd, join after a nomination by the controller, or
-//! give up this host's etcd member. The member list, etcd's cluster token and the current phase are
-//! saved before etcd starts.
+//! The steps of the membership state machine that use the state directory and the store:
+//!
+//! - creating a cluster, or finding an existing one
+//! - telling the controller that this host can run etcd
+//! - preparing to join, after the controller has added this host
+//! - giving up this host's etcd member
+//!
+//! The member list, etcd's cluster token and the current phase are saved before etcd starts.
 
 use std::io;
 use std::time::Duration;
@@ -27,8 +31,9 @@ pub(crate) const AGAIN: Duration = Duration::from_millis(500);
 /// If claiming the host name takes longer than this, the agent reports the delay.
 const NAMED: Duration = Duration::from_secs(5);
 
-/// Creates a cluster. etcd's cluster token is random. So if a host loses its state directory and
-/// creates a cluster at the same address, the new cluster gets another ID.
+/// Creates a cluster. etcd derives the cluster ID from the peer URLs and the cluster token. The
+/// token is random, so a second cluster at the same address gets a different ID. This matters if a
+/// host loses its state directory and starts over.
 pub(crate) fn found(agent: &Context) -> io::Result<()> {
     agent.folder.archive("found")?;
     agent.folder.update(|i| {
@@ -55,8 +60,8 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
         let mut asked = std::pin::pin!(settle(agent));
         let answer = tokio::select! {
             answer = &mut asked => answer,
-            // A plain TCP connection reveals why a seed is unreachable long before the store
-            // request times out.
+            // The store request takes long to time out. A plain TCP connection shows much sooner
+            // why a seed is unreachable.
             why = unreachable(agent) => {
                 tell.silent(why);
                 asked.await
@@ -74,7 +79,7 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
     }
 }
 
-/// Returns why no seed can be reached. Never returns if a seed can be reached.
+/// Completes only if all seeds are unreachable, and returns the reasons.
 async fn unreachable(agent: &Context) -> String {
     tokio::time::sleep(AGAIN).await;
     match unreachable::reasons(&known(agent)).await {
@@ -92,9 +97,9 @@ fn known(agent: &Context) -> Vec<Url> {
     urls.iter().filter_map(|url| Url::parse("--seeds", url, CLIENT_PORT).ok()).collect()
 }
 
-/// Reads the cluster record, and checks that the state directory belongs to that cluster. If the
-/// directory belongs to no cluster yet, the function saves the cluster's IDs, token and etcd
-/// timeouts there.
+/// Reads the cluster record, and checks that the state directory belongs to that cluster. A
+/// directory that has no cluster yet is assigned to this one. For that, the function saves
+/// quorate's cluster UUID, and etcd's cluster ID, token and timeouts.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join the cluster",
@@ -135,8 +140,8 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Writes this host's offer to run etcd. The offer has the same lease as the host's claim to its
-/// name, so both expire together. Returns that claim.
+/// Writes this host's offer to run etcd. The offer expires together with the host's [`NameClaim`],
+/// because both have the same lease. Returns that claim, so that the caller can watch for its end.
 pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
     loop {
@@ -159,16 +164,16 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
                 fault::point("volunteered");
                 return held;
             }
-            // Retry. If this host has lost the claim to its name, another task claims the name
-            // again in the meantime.
+            // Retry. The write fails if this host has lost its name in the store. Another task then
+            // registers the name again.
             _ => tokio::time::sleep(AGAIN).await,
         }
     }
 }
 
 /// Reads this host's nomination, which is the controller's instruction to start etcd. Also returns
-/// the revision of the read. If `seen` is set, the function first waits for a change after that
-/// revision.
+/// the store revision at which it was read. Pass that revision as `seen` in the next call, to wait
+/// until the nomination changes.
 pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<NominateRecord>, i64) {
     let key = PerHost::Nominate.of(&agent.host);
     if let Some(revision) = seen
@@ -187,8 +192,7 @@ pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<Nom
     }
 }
 
-/// If the last change in `batch` wrote the nomination, returns that nomination. Otherwise returns
-/// `None`.
+/// If the last change in `batch` wrote a [`NominateRecord`] to `key`, returns that record.
 fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
     match batch.changes.last()? {
         Change::Put(entry) if entry.key == key => keys::read(&entry.value),
@@ -236,9 +240,11 @@ pub(crate) fn resign(agent: &Context) {
     agent.endpoints.reconnect();
 }
 
-/// Asks the controller to remove this host's etcd member, if there is one. The etcd data stays in
-/// place until this request is in the store, since an operator may still be able to repair the
-/// data.
+/// Asks the controller to remove this host's etcd member, if there is one. Retries until the
+/// request is in the store.
+///
+/// The caller archives the etcd data only afterwards. As long as the request has not been written,
+/// an operator can still repair the data and keep the member.
 pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };

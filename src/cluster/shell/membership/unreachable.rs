@@ -36,7 +36,8 @@ pub(crate) async fn reasons(seeds: &[Url]) -> Option<String> {
     Some(sentence(seeds, &found))
 }
 
-/// Lists the cause for each seed, followed by the next steps for all seeds together.
+/// Builds the error message. It says why each seed is unreachable, and then what the operator can
+/// do.
 fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     let mut clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
@@ -52,8 +53,8 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     } else if refused().next().is_some() {
         clauses.push("check that the agent on the seed host runs with --ideal-cluster-size".into());
     }
-    // Every seed refused the connection. Perhaps all hosts list each other as seeds, so that no
-    // host creates the cluster.
+    // Every seed refused the connection. Perhaps every host was started with the others as its
+    // seeds. In that case, no host creates the cluster.
     if seeds.len() > 1 && refused().count() == seeds.len() {
         clauses.push("if there is no cluster yet, start one of the hosts without --seeds".into());
     }

@@ -40,8 +40,8 @@ pub fn offline(path: &Path, host: &HostName, wanted: &Recovery) -> Result<String
     runtime.block_on(run(&folder, wanted))
 }
 
-/// Recovers the state directory of an agent that is about to restart, and writes the result to the
-/// state directory.
+/// Runs a recovery while the agent restarts. Saves the outcome in the state directory `path`, where
+/// [`outcome`] finds it under the ID `request`.
 pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) {
     let result = offline(path, host, wanted);
     let done = result.is_ok();

@@ -1,6 +1,5 @@
-//! Updates the cluster's records after a recovery. Increases the epoch (the number of recoveries).
-//! Removes the claims to host names, the records of old members, and the records of pending
-//! changes.
+//! Updates the cluster's keys after a recovery. Increases the epoch, which counts the recoveries.
+//! Deletes the keys that describe running agents, old members and pending changes.
 
 use std::sync::Arc;
 
@@ -9,8 +8,8 @@ use crate::cluster::records::keys::{ClusterRecord, PerHost};
 use crate::store::etcd::{Endpoints, EtcdStore};
 use crate::store::{Op, Store, Txn};
 
-/// Updates the records. After a restore from a snapshot, `other` holds the UUID and the token of
-/// the new cluster. Returns the UUID that the data had before.
+/// Updates the cluster's keys, and returns the UUID that the data had before. After a restore from
+/// a snapshot, the parameter `other` holds the UUID and the token of the new cluster.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,
@@ -39,8 +38,8 @@ pub(crate) async fn renew(
     Ok(former)
 }
 
-/// The key prefixes that a recovery deletes. They include the claims to host names, since the hosts
-/// of the old cluster may never return.
+/// The key prefixes that a recovery deletes. They include the keys that mark agents as running,
+/// since the hosts of the old cluster may never return.
 fn gone() -> Vec<String> {
     let mut prefixes =
         vec![keys::controller(), keys::change(), keys::decision(), keys::endpoints()];

@@ -1,5 +1,5 @@
-//! Creates a new cluster with the data of a snapshot, or of a learner. The cluster gets a new UUID
-//! and token, so members of the old cluster can never connect. A restore is rejected while the old
+//! Creates a new cluster from a snapshot or from a learner's data. The cluster gets a new UUID and
+//! token, so members of the old cluster can never connect. A restore is rejected while the old
 //! cluster has a leader that answers.
 
 use std::path::{Path, PathBuf};

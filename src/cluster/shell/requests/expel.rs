@@ -82,8 +82,10 @@ impl Operator {
 }
 
 /// Returns the digests of the keys in a host's certificates, and whether the host was ever a
-/// member. Keys of other hosts are left out. Otherwise, a host could report another host's key as
-/// its own and get that key revoked.
+/// member.
+///
+/// A key is left out if it is also recorded for another host. Otherwise, a host could report
+/// another host's key as its own and get that key revoked.
 async fn keys_of(agent: &Context, host: &str) -> Result<(BTreeSet<String>, bool), StoreError> {
     let prefixes =
         [PerHost::Issued.all(), PerHost::Host.of(host), keys::members(), keys::histories()];

@@ -59,8 +59,9 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // A retried transaction counts as a success even if its condition failed. In that case, the
-        // first attempt delivered the command, and the receiving agent has already exited.
+        // Suppose the first attempt delivers the command, but its response is lost. The receiving
+        // agent obeys and exits, which deletes its key. The retry then fails its condition, which
+        // requires that key. So a retried transaction counts as a success.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

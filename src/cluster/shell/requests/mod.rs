@@ -117,10 +117,11 @@ async fn records(agent: &Context) -> Option<Records> {
     topology::records(&agent.store, &Records::for_requests(), READ).await.ok()
 }
 
-/// Reads the state of the cluster that is needed to check a requested change. The state comes from
-/// the explanation that the controller last wrote. If the store answers but the explanation reports
-/// no quorum, the explanation is outdated: it was written during an election. The function then
-/// waits briefly for a newer explanation.
+/// Reads the state of the cluster that is needed to check a requested change. The controller
+/// publishes this state in the store, as an [`Explanation`].
+///
+/// That record may say "no quorum" if it was written during an election. Since the store has just
+/// answered, such a record is outdated. The function then waits briefly for a newer one.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {
@@ -132,8 +133,9 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
         {
             return Ok(RequestContext { seen: explanation.seen, records });
         }
-        // A missing `size` record shows that the etcd is external. The host that creates a cluster
-        // writes `cluster` and `size` together. A client of an external etcd writes only `cluster`.
+        // A host that creates a cluster writes the keys `cluster` and `size` together. A client of
+        // an external etcd writes only `cluster`. So if `size` alone is missing, the etcd is
+        // external.
         if records.cluster.is_some() && records.size.is_none() {
             return Err(Answer::Refused(FOREIGN.into()));
         }

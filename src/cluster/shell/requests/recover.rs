@@ -19,10 +19,12 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after the agent has stopped, so it has only the certificates in the
-            // state directory. On a host with user-provided certificates, the recovery therefore
-            // cannot ask the other voters whether the quorum is lost. But the agent has just asked
-            // them. So the agent sets `from` to make the recovery skip this check.
+            // The recovery runs after the agent has stopped. It normally asks the other voters
+            // whether the quorum is lost. That is impossible with user-provided certificates,
+            // because they are not in the state directory.
+            //
+            // The running agent has just made the same check. Naming this host in the field `from`
+            // makes the recovery skip it.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);
@@ -54,8 +56,9 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
     }
 }
 
-/// Checks that the quorum is lost, as far as a running agent can tell. Returns false if the agent
-/// cannot finish the check. The recovery then repeats the check later.
+/// Checks that the quorum is lost. Returns `Ok(true)` if this is confirmed, and an error if the
+/// recovery must not run. `Ok(false)` means that the running agent cannot tell, and leaves the
+/// check to the recovery itself.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     if view.quorum {

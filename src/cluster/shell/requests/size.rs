@@ -59,8 +59,9 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
     }
 }
 
-/// Whether the store contains exactly this record. A retried write fails if the first attempt
-/// succeeded but its response was lost. This check detects that case.
+/// Whether the store contains exactly this record. Suppose a write succeeds but its response is
+/// lost. The retry then fails, because the key's revision has changed. This check detects that
+/// case.
 async fn is_written(agent: &Context, record: &SizeRecord) -> bool {
     let now = agent.store.range(&keys::size()).await.ok();
     let entry = now.and_then(|now| now.entries.into_iter().find(|one| one.key == keys::size()));

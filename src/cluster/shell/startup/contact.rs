@@ -1,5 +1,5 @@
-//! Contacts all known members once, before the agent decides how to start. Rejects a seed URL that
-//! points to a member's peer port.
+//! Asks each known member for its view of the cluster, before the agent decides how to start.
+//! Rejects a seed URL that points to a member's peer port.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -16,9 +16,10 @@ use crate::cluster::startup::{Contact, Listed};
 use crate::cluster::state_folder::StateIdentity;
 
 /// How long a restarting member waits for the other members to answer. The wait is short, because
-/// members without a quorum might not answer until this member runs. But the wait must be long
-/// enough to reach a healthy cluster on a slow network. Otherwise, a cloned machine would start
-/// etcd before it learns that its host name is in use.
+/// members without a quorum might not answer until this member runs.
+///
+/// The wait must still be long enough to reach a healthy cluster on a slow network. This host could
+/// be a clone of a running member. Only the cluster's answer stops such a clone from starting etcd.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
@@ -42,8 +43,10 @@ pub(crate) struct Contacted {
 }
 
 /// Rejects seeds that can never accept this host, gets this host's certificate, and contacts all
-/// known hosts. `cold` means that this host is already a member and is restarting with its data.
-/// Such a member waits only briefly, because the other members may need it for a quorum.
+/// known hosts.
+///
+/// `cold` is true if this host is a member that restarts with its data. The wait for answers is
+/// then limited to [`COLD`]. The other members may have no quorum until this host starts etcd.
 pub(crate) async fn make(
     rpc: &Rpc,
     known: &[String],
@@ -68,8 +71,8 @@ pub(crate) async fn make(
         examined?;
     }
     match contact? {
-        // This member is missing from the member list, so the agent would archive its data. Before
-        // it does so, ask again and give every host enough time to answer.
+        // The answers so far say that this member was removed. That would make the agent archive
+        // its data. To be sure, ask again and give every host enough time to answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }

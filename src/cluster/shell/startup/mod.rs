@@ -33,13 +33,14 @@ use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
-/// The time limit for claiming the host name at startup. It applies if other members answer.
+/// The time limit for claiming the host name during startup. If the store is slower, the start
+/// continues and a background task claims the name later.
 const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
 /// the agent exits, since the failure would probably recur.
 const SETTLED: Duration = Duration::from_secs(60);
-/// How many commands to the agent can be queued. Each command stops the agent, so a second command
-/// is rejected.
+/// How many [`AgentOrder`]s can be queued. Each of them makes the agent exit or restart, so a
+/// second one is rejected.
 const ORDERS: usize = 1;
 
 /// Starts this host's cluster tasks. Returns when all startup checks have passed, even if the
@@ -61,8 +62,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // If this host creates the cluster or restarts as a member, other hosts wait for it. In these
-    // cases, check etcd's version at normal CPU priority. Otherwise, use low priority.
+    // Other hosts wait for this host if it creates the cluster or restarts as a member. It must
+    // then start quickly, so `etcd --version` runs at normal CPU priority instead of the lowest.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -85,9 +86,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // If the cluster has a leader, check that this etcd version can use the existing data. Without
-    // a leader, skip the check and start etcd, because the other members may need this member for a
-    // quorum. etcd then checks the data itself.
+    // An etcd that is too new for the existing data should not start. But check this only if the
+    // cluster has a leader. Without a leader, the other members may need this member for a quorum.
+    // Then start etcd in any case, and let etcd check the data itself.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
@@ -106,8 +107,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         }
         _ => tls.needs_token()?,
     }
-    // If this host is not a member now, it may still have a member's certificate and rights from an
-    // earlier run.
+    // This host is not a member now, but it may have been one in an earlier run. It may then still
+    // have a member's certificate and rights, which it gives up below.
     let former = first == Start::Seek && identity.phase == Phase::None;
 
     let ours = !config.flags.no_server;
@@ -115,8 +116,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         Endpoints::with_access(known, identity.cluster_id, ours, Arc::clone(&tls.access));
     let (orderer, ordered) = mpsc::channel(ORDERS);
     let agent = agent(&config, addresses, listen, server, folder, (endpoints, rpc, tls, orderer))?;
-    // Claim the name now only if there is a leader. Without a leader, the claim cannot succeed, and
-    // the other members may be waiting for this member.
+    // Claim the name now only if there is a leader. Without a leader, the write would only time
+    // out. That would delay this host's etcd, which the other members may need for a quorum.
     if contact.led {
         claim_early(&agent).await?;
     }
@@ -134,8 +135,9 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if this host would create a new cluster only because a seed's name wrongly
-/// resolves to this host.
+/// Rejects the start if a wrong name lookup would lead to a second cluster. Suppose the only seed
+/// is h1, but on h2 that name resolves to h2 itself. Then h2 has no seed left, and would create a
+/// cluster of its own.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -169,8 +171,9 @@ impl Server {
     }
 
     /// Returns a reason if this etcd is too new for the data that the previous etcd wrote.
-    /// Downgrades are not checked here, because etcd allows them while another member still runs
-    /// the older version.
+    ///
+    /// Downgrades are left for etcd to check. A downgrade works as long as some other member still
+    /// runs the older version, and this function does not know the other members' versions.
     fn cannot_follow(&self, folder: &state_folder::StateFolder) -> Option<String> {
         let last = Version::parse(&folder.identity().etcd?)?;
         let Server::Etcd(program) = self else { return None };
@@ -381,8 +384,8 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
 }
 
 /// Runs the cluster tasks until a stop is requested, and then shuts them down. If a task ends
-/// unexpectedly, the agent restarts. If the agent has only just started, it exits instead, since
-/// the task would fail again.
+/// unexpectedly, the agent normally restarts. A failure within [`SETTLED`] of the start would
+/// probably recur after every restart, so the agent exits in that case.
 async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
     let began = Instant::now();
     let (mut loops, mut deciding, mut keeping) = begin(&agent, first);
@@ -407,10 +410,13 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
     loops.end().await;
 }
 
-/// Starts all cluster tasks, and returns them in three groups: `(loops, deciding, keeping)`.
-/// `keeping` runs the local etcd member, and ends first at shutdown. `deciding` runs the controller
-/// and holds the claim to the host name. `deciding` must end before the name is released, or it
-/// would claim the name again. `loops` contains all other tasks, and ends last.
+/// Starts all cluster tasks. Returns them in three groups, which end at different times during a
+/// shutdown:
+///
+/// - `loops`: all tasks that are not named below. They end last.
+/// - `deciding`: the controller, and the task that claims the host name. They end before the agent
+///   releases the name, so that the name is not claimed again.
+/// - `keeping`: the task that runs the local etcd member. It ends first.
 fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
     let (mut loops, mut deciding, mut keeping) =
         (Tasks::default(), Tasks::default(), Tasks::default());

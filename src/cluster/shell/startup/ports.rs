@@ -11,15 +11,16 @@ use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
 use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
-/// How long etcd's ports may stay in use after its process seems to have exited. The kernel first
-/// removes the process's command line from `/proc`, and only then closes the sockets.
+/// How long etcd's ports may stay in use after its process seems to have exited. The agent finds an
+/// etcd process by its command line in `/proc`. When a process exits, the kernel removes the
+/// command line first and closes the sockets later.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// Rejects addresses that are in use or do not belong to this host. If a port is in use but its
-/// process cannot be found, the check waits up to [`ENDING`]. The etcd of an earlier agent may
-/// still be exiting.
+/// process cannot be found, the etcd of an earlier agent may still be exiting. In that case, the
+/// check waits up to [`ENDING`].
 pub(crate) async fn are_free(listen: &Listen) -> Result<(), StartError> {
     let deadline = Instant::now() + ENDING;
     loop {

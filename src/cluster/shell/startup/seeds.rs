@@ -1,6 +1,5 @@
 //! Finds the seeds that refer to this host itself, so that all hosts can use the same list of
-//! seeds. A name that does not resolve counts as the name of another host. That host may start
-//! later.
+//! seeds. If a name cannot be resolved, it is taken to mean another host, which may start later.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -15,16 +14,15 @@ use crate::ident::HostName;
 /// The time limit for a name lookup. It is short because lookups delay the agent's start.
 const LOOKUP: Duration = Duration::from_secs(2);
 
-/// Debian maps a host's own name to this address, regardless of the host's real address. No other
-/// name maps to it.
+/// Debian's `/etc/hosts` maps the host's own name, and no other name, to this loopback address.
 const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// The names of this host.
 pub(crate) struct Names(Vec<String>);
 
 impl Names {
-    /// Collects this host's quorate name and the names in its client URLs. The system's host name
-    /// is ignored, because a machine that was cloned from a seed may still have the seed's name.
+    /// Lists the agent's name `host` and the names in its client URLs. The operating system's host
+    /// name is left out: a machine that was cloned from a seed may still have the seed's name.
     pub(crate) fn new(host: &HostName, addresses: &Addresses) -> Names {
         let advertised = addresses.client.iter().filter_map(|url| Url::parse("", url, 1).ok());
         let urls = addresses.listen_client.iter().cloned().chain(advertised).map(|url| url.host);
@@ -43,11 +41,13 @@ impl Names {
 pub(crate) struct Sorted {
     /// Other hosts.
     pub(crate) others: Vec<Url>,
-    /// Seeds that have the name of another host, but resolve to this host.
+    /// Seeds that name another host, but resolve to this host. For example, h2 was cloned from h1,
+    /// and its `/etc/hosts` still maps `h1` to 127.0.1.1.
     pub(crate) mistaken: Vec<Url>,
 }
 
-/// Groups the seeds, and drops those that point to this host's own listen addresses.
+/// Resolves each seed and drops those that mean this host itself. The rest are split into the two
+/// lists of [`Sorted`].
 pub(crate) async fn sort(seeds: Vec<Url>, listen: &[SocketAddr], names: &Names) -> Sorted {
     let found = join_all(seeds.iter().map(addresses)).await;
     let mut sorted = Sorted::default();
@@ -80,9 +80,10 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
         let everywhere = |own: &SocketAddr| own.ip().is_unspecified() && own.port() == at.port();
         listen.contains(at) || (listen.iter().any(everywhere) && is_here(at.ip()))
     };
-    // A name counts as this host's own name only if it resolves to 127.0.1.1. A name that resolves
-    // to another loopback address may be a mistake. If the agent treated such a seed as this host,
-    // it would drop the seed and might create a new cluster.
+    // Debian maps the host's own name to 127.0.1.1, even if etcd listens on another address. So a
+    // seed that resolves to 127.0.1.1 may mean this host. Other loopback addresses get no such
+    // exception, since they may come from a mistake. Dropping a seed wrongly could make this host
+    // create a second cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

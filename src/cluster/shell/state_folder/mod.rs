@@ -75,7 +75,8 @@ struct Taken {
     before: Option<Vec<u8>>,
     /// The directories that were created, innermost first.
     made: Vec<PathBuf>,
-    /// All startup checks have passed, so changes are permanent.
+    /// Whether all startup checks have passed. Until then, dropping this value undoes the changes
+    /// to the directory.
     kept: AtomicBool,
 }
 
@@ -84,8 +85,8 @@ impl Drop for Taken {
         if !self.kept.load(Ordering::Relaxed) {
             self.undo();
         }
-        // Unlock explicitly, since closing the file is not enough. A child process, such as etcd or
-        // a command, also has the file open between its fork and its exec.
+        // Unlock explicitly. Closing the file releases the lock only if no copy of the descriptor
+        // is open. But a child process that is being started has such a copy until it calls exec.
         drop(self.lock.unlock());
     }
 }
@@ -137,8 +138,8 @@ impl StateFolder {
         &self.taken.path
     }
 
-    /// Makes the directory private, and stores the identity, including all changes made so far.
-    /// From now on, each change is stored at once.
+    /// Makes the directory private, and writes `identity.json`. Until this call,
+    /// [`StateFolder::update`] changes only a copy in memory. From now on, it also writes the file.
     ///
     /// # Errors
     /// The directory or the identity cannot be written.
@@ -185,9 +186,9 @@ impl StateFolder {
         noted.map(drop).map_err(io_error("cannot write", &self.identity_file()))
     }
 
-    /// Rejects the start of a standalone agent if the directory belongs to a cluster. A standalone
-    /// agent sees no exports of other hosts, so it would no longer recognise the files that it
-    /// collected from them.
+    /// Rejects the start of a standalone agent if the directory belongs to a cluster. In the
+    /// cluster, this host may have collected files from other hosts. A standalone agent sees no
+    /// exports of those hosts, so it would no longer recognise these files.
     ///
     /// # Errors
     /// The directory belongs to a cluster.
@@ -221,7 +222,8 @@ impl StateFolder {
         self.guard().clone()
     }
 
-    /// Changes the identity. After [`StateFolder::keep`], this returns once the change is on disk.
+    /// Changes the content of `identity.json`. If [`StateFolder::keep`] has been called, the change
+    /// is on disk when this function returns. Before that call, the change is only made in memory.
     ///
     /// # Errors
     /// The identity cannot be written. In that case, the copy in memory is not changed either.
@@ -272,8 +274,9 @@ impl StateFolder {
         let archive = self.path().join("archive");
         fs::create_dir_all(&archive)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Names sort by age, so the oldest archives are removed first. Archives of failed attempts
-        // to join are removed before all others, so that they never displace useful data.
+        // Surplus archives are removed in this order: first those of failed joins, then the oldest.
+        // That way, failed joins never displace useful data. The timestamp makes the names sort by
+        // age.
         let name = format!("{:012}.{:09}-{reason}", now.as_secs(), now.subsec_nanos());
         fs::rename(&data, archive.join(name))?;
         let all: Vec<PathBuf> =
@@ -338,8 +341,8 @@ impl StateFolder {
     }
 }
 
-/// Whether the agent created this archive automatically. If a user's command created the archive,
-/// the archive's name ends in `before-restore` or has a timestamp in whole seconds.
+/// Whether the agent created this archive automatically, and not for a user's command. Automatic
+/// archives are named `SECONDS.NANOSECONDS-REASON`, with any reason except `before-restore`.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -386,8 +389,8 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that says who holds the lock.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // The loop repeats only if another agent has meanwhile failed to start and removed the lock
-    // file.
+    // An agent that fails to start may remove its lock file. If that happens just after this agent
+    // has opened the file, the lock is worthless, and the loop tries again.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.
@@ -457,8 +460,8 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Searches `root` for the state directory that this machine used before its host name changed.
-/// Directories whose host name was set with `--hostname` are ignored.
+/// Searches `root` for the state directory that this machine used before its host name changed. A
+/// directory is ignored if its agent was started with `--hostname`.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {
@@ -466,7 +469,7 @@ pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
         // machine.
         return None;
     }
-    // A directory in use belongs to another running agent.
+    // Skip locked directories: another agent is using them.
     let free = |folder: &Path| {
         let lock = File::open(folder.join("lock"));
         lock.is_err() || lock.is_ok_and(|lock| lock.try_lock_shared().is_ok())
@@ -483,7 +486,7 @@ pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     found.pop()
 }
 
-/// Returns a hash of the machine ID: the ID itself must not be shown to others (machine-id(5)).
+/// Returns a hash of the machine ID. According to machine-id(5), the ID itself is confidential.
 pub(super) fn machine() -> String {
     let Ok(id) = fs::read_to_string("/etc/machine-id") else {
         return String::new();
@@ -600,7 +603,8 @@ mod tests {
     fn lock_is_released_while_another_program_starts() {
         let dir = tempfile::tempdir().unwrap();
         let folder = open(dir.path(), &host("h1")).unwrap();
-        // Simulate a child process, which shares the open lock file between fork and exec.
+        // Simulate a child process that has inherited the lock's descriptor and not yet called
+        // exec.
         let inherited = folder.taken.lock.try_clone().unwrap();
         drop(folder);
         open(dir.path(), &host("h1")).unwrap();

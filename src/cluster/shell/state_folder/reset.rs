@@ -9,13 +9,12 @@ use crate::cluster::shell::{now_seconds, state_folder};
 use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
 
-/// The files that belong to a cluster. `identity.json` is not in this list. A reset copies that
-/// file instead of moving it, because the file says which host owns the directory.
+/// The files that belong to a cluster. A reset moves them into the archive. `identity.json` is only
+/// copied there, because it still has to say which host owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
-/// Files about other hosts: their exports, the pending removals of collected resources, and
-/// certificates. If a reset left these files in place, this host would still trust all hosts of the
-/// old cluster.
+/// The files that come from working with other hosts, such as their exports and the certificates.
+/// If a reset left these files in place, this host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.
@@ -36,8 +35,8 @@ pub struct Reset {
 /// The files that a reset does not move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
-    /// Keep the instance ID, the keys and the passwords. This must be false for a directory that
-    /// was copied from another host.
+    /// Whether to keep the instance ID, the keys and the passwords. This must be false for a
+    /// directory that was copied from another host.
     pub identity: bool,
     /// Keep the certificates and the data about other hosts. A host needs them to rejoin a cluster
     /// that was restored from a snapshot.

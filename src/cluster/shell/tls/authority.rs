@@ -86,8 +86,8 @@ impl Authority {
         Ok(issued.pem())
     }
 
-    /// Issues a certificate for etcd's `root` user, who may do everything. The certificate contains
-    /// no host name, so it cannot be used for a server.
+    /// Issues a certificate for etcd's `root` user, who may do everything. It is a client
+    /// certificate without a host name, so no server can use it.
     pub(super) fn operator(&self, public: &[u8], validity: Validity) -> Result<String, String> {
         self.special(ROOT, (ExtendedKeyUsagePurpose::ClientAuth, &[][..]), public, validity)
     }
@@ -106,7 +106,7 @@ impl Authority {
     }
 
     /// Signs the public key of the next CA. A host that trusts the current CA can then verify the
-    /// next one.
+    /// next CA.
     pub(super) fn confirm(&self, public: &[u8], validity: Validity) -> Result<String, String> {
         let said = (ExtendedKeyUsagePurpose::ServerAuth, &[CONFIRMED][..]);
         self.special("authority", said, public, validity)

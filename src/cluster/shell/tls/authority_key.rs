@@ -23,8 +23,9 @@ fn is_member(role: Role) -> bool {
     matches!(role, Role::Learner | Role::Voter)
 }
 
-/// Fetches the CA's key and runs the join server until this future is dropped. A learner also
-/// fetches the key, since it may become the last surviving member.
+/// Fetches the CA's key, and on a voter runs the server that issues certificates. Runs until this
+/// future is dropped. A learner needs the key too, because the learner may become the last
+/// surviving member.
 pub(super) async fn hold(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     if status.wait_for(|status| is_member(status.role)).await.is_err() {
@@ -47,15 +48,16 @@ async fn take(agent: &Context) {
             tokio::time::sleep(AGAIN).await;
         }
     }
-    // Voters that run an earlier quorate version do not mark certificates as member certificates.
-    // If this host's certificate lacks the mark, the host now uses the CA's key to issue itself a
-    // member certificate.
+    // An etcd member needs a certificate that contains the name `names::MEMBER`. Voters with an
+    // earlier quorate version issue certificates without that name. This host now has the CA's key,
+    // so it can replace such a certificate itself.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
 }
 
-/// Gets the CA's key again when a former member becomes a member again.
+/// Fetches the CA's key whenever this host rejoins as a member. The host gave up the key when it
+/// left.
 async fn take_again(agent: &Context) {
     let mut status = agent.status.subscribe();
     let lacks_key = || agent.tls.key().is_none();
@@ -65,8 +67,9 @@ async fn take_again(agent: &Context) {
     }
 }
 
-/// Writes the public key of this host's self-issued certificate to the store. A certificate can be
-/// revoked only if its key is recorded.
+/// Records the digest of this host's public key in the store. To revoke a host's certificates,
+/// quorate looks up the host's keys there. The issuing voter normally records the key, but this
+/// host may have issued its own certificate.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()
@@ -91,8 +94,8 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
     prove(&material, &key, &tls.host)?;
     tls.set_key(key);
     tls.take(material);
-    // With the CA's key, this host now has a certificate for etcd's `root` user. Reconnect, since a
-    // connection keeps the certificate that it was opened with.
+    // `tls.take` has used the CA's key to issue a certificate for etcd's `root` user. Reconnect,
+    // since a connection keeps the certificate that it was opened with.
     agent.rpc.renew();
     agent.endpoints.reconnect();
     tls.save().map_err(|why| why.to_string())
@@ -118,7 +121,8 @@ pub(super) fn issues(authorities: &str, key: &Secret) -> bool {
     first.is_some() && first == authority::public(key).ok().map(|key| grant::digest_of(&key))
 }
 
-/// Restores the archived CA key, so that a former member can create a new cluster.
+/// Restores the CA's key, which this host archived when it stopped being a member. The host needs
+/// the key to create a new cluster.
 pub(in crate::cluster::shell) fn resume(state: &Path) -> io::Result<()> {
     let folder = super::folder(state);
     let (key, former) = (folder.join(AUTHORITY_KEY), folder.join(FORMER_KEY));

@@ -95,7 +95,7 @@ fn plain(presented: &str) -> String {
 }
 
 /// Returns the validity period of a certificate. rustls reveals the start and the end only in
-/// errors, so this function verifies the certificate at a very early and a very late date.
+/// errors. This function provokes both errors, by verifying at a very early and a very late date.
 pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity> {
     let mut roots = RootCertStore::empty();
     // The trusted CA does not matter here, since rustls checks the dates before the issuer.
@@ -125,8 +125,9 @@ pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> boo
     parsed.is_ok_and(|one| one.valid_dns_names().any(|known| known == name))
 }
 
-/// Whether the certificate's only DNS name is the identity name of `host`. `host` can also name a
-/// deployer: a machine that deploys without running an agent.
+/// Whether the certificate has exactly one DNS name, and that name identifies `host`. An example is
+/// `h1.host.quorate`; see [`names::identity`]. The parameter may also name a deployer: a machine
+/// that deploys without running an agent.
 pub(super) fn names_only(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().eq([name.as_str()]))

@@ -1,5 +1,5 @@
-//! Gets the certificate of a deployer, which is a machine that deploys without running an agent.
-//! The first request uses a token. Renewals use the current certificate.
+//! Gets a certificate for a deployer. A deployer is a machine that deploys without running an
+//! agent. The first request uses a token. Renewals use the current certificate.
 
 use std::path::Path;
 

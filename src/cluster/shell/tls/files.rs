@@ -44,7 +44,7 @@ impl Material {
         check::certificates(cert.as_bytes()).ok()?.first().and_then(check::validity)
     }
 
-    /// Whether a host that trusts the same CAs would accept the certificate for `name`.
+    /// Checks that the certificate is valid for `name`, using the trusted CAs in this value.
     pub(super) fn check(&self, name: &str, now: u64) -> Result<(), Fault> {
         let (cert, _) =
             self.own.as_ref().ok_or_else(|| Fault::Other("there is no certificate".into()))?;
@@ -68,7 +68,7 @@ pub(super) fn load(
     load_client(flags, &trust, names, now)
 }
 
-/// Reads and checks the files of a host that may have no certificate of its own.
+/// Reads and checks a host's TLS files. The host's own certificate is optional here.
 pub(super) fn load_client(
     flags: Flags,
     trust: &Trust,
@@ -97,8 +97,9 @@ pub(super) fn load_client(
         }
         Err(why) => return Err(bad(why.to_string())),
     }
-    // If `names` is empty, check a placeholder name and ignore a mismatch. The issuer and the dates
-    // are still verified, because rustls checks them before the name.
+    // rustls cannot verify a certificate without a name. So if `names` is empty, pass a placeholder
+    // and ignore the mismatch. The issuer and the dates are still verified, because rustls checks
+    // them before the name.
     let asked = if names.is_empty() { &["localhost".to_owned()] } else { names };
     for name in asked {
         match check::judge(&chain, Arc::clone(&roots), name, now) {

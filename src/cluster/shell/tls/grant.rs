@@ -48,15 +48,17 @@ pub(super) struct Asker {
 }
 
 impl Asker {
-    /// Checks that the certificate belongs to `host`. The handshake has checked already that the CA
-    /// issued it.
+    /// Checks that the certificate belongs to `host`. The TLS handshake has already verified the
+    /// issuer.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
         if names::of_deployer(host).is_some() {
             // A deployer's certificate is for clients only, so the server name check below does not
-            // work for it. Require instead that the deployer's name is the only name in the
-            // certificate. A voter could have put the deployer's name into a host's certificate, if
-            // that voter does not reserve such names for deployers. Such a certificate fails this
-            // check, because a host's certificate always contains other names too.
+            // work for it. Require instead that the certificate has the deployer's name and no
+            // other.
+            //
+            // The "no other" matters because an earlier quorate version lets a host request a
+            // deployer's name for its own certificate. That certificate also contains the host's
+            // names, so it is rejected here.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -80,9 +82,9 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address that `name` resolves to. If the connection
-    /// comes from this machine, it is enough that `name` resolves to any address of the machine.
-    /// The reason is that several agents can share these addresses.
+    /// Whether the connection comes from an address that `name` resolves to. For a connection from
+    /// this machine, any address of the machine counts. Agents on one machine share all its
+    /// addresses, so the source address cannot tell them apart.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -117,8 +119,9 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
     Ok(())
 }
 
-/// Returns the names that a host with this join token may share with other hosts. The token itself
-/// is checked later, before a certificate is issued.
+/// Returns the DNS names and addresses that the operator listed with `--shared` when creating this
+/// join token. Several hosts may have them in their certificates, for example behind NAT. The token
+/// itself is checked later, before a certificate is issued.
 pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);
     let record: Option<TokenRecord> =
@@ -126,9 +129,12 @@ pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, 
     Ok(record.map(|record| record.shared).unwrap_or_default())
 }
 
-/// Rejects a certificate request that contains a name or address of another running host. There are
-/// three exceptions: the request comes from that name or address, the sender's current certificate
-/// already contains it, or an operator has allowed hosts to share it.
+/// Rejects a certificate request that contains a DNS name or address of another running host. Such
+/// a name is allowed in three cases:
+///
+/// - The name resolves to the sender's address.
+/// - The sender's current certificate already contains the name.
+/// - An operator has allowed several hosts to use the name (the parameter `shared`).
 pub(super) async fn own_names(
     agent: &Context,
     host: &str,
