@@ -18,7 +18,8 @@ const VERSION: u64 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConvergenceRecord {
     v: u64,
-    /// The number of graphs that the host has run since its start. It is only displayed.
+    /// The number of graphs that the agent has run since it started. The number is used only for
+    /// display.
     pub generation: u64,
     /// The digest of the exports that the host has received.
     pub exports: String,
@@ -37,7 +38,7 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The number of the newest deploy whose rollback the host has processed.
+    /// Shows which rollbacks the host has processed: the highest ID among the rolled-back deploys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.
@@ -107,15 +108,20 @@ impl ConvergenceRecord {
     }
 }
 
-/// The checksum of one host's export set. The caller adds up the checksums of all hosts. `revision`
-/// is the store revision of the host's publisher record, which describes the set. The two `flags`
-/// say whether the exports are live and whether all of them have arrived.
+/// Computes one host's share of the checksum over all exports.
+///
+/// A host rewrites its summary of its exports (the publisher record) whenever they change. So the
+/// `revision` of that summary identifies the version of the exports. The first flag says whether
+/// the exports are live, that is, whether their agent is online and in service. The second flag
+/// says whether all exports have arrived here.
 pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }
 
-/// Makes a digest from the checksum that covers the exports of all hosts. Hosts that have received
-/// the same data get the same digest, even if they watch different kinds.
+/// Turns the total of [`sum_of_set`] over all hosts into a short text. Hosts compare this text to
+/// check that they have seen the same exports. The text depends on each host's summary of its
+/// exports, not on the individual exports. So hosts can compare it even if they watch different
+/// kinds.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
     // Shorten the digest, because every host writes it to the store. Half of the checksum is enough
@@ -158,8 +164,9 @@ mod tests {
         HostName::parse(name).unwrap()
     }
 
-    /// The digest for these pairs of host and revision. It assumes that all exports are live and
-    /// have arrived.
+    /// Computes the digest for a cluster in which all exporting hosts are online and all exports
+    /// have arrived. Each entry gives a host name and the revision at which that host last
+    /// published.
     fn digest(sets: &[(&str, i64)]) -> String {
         let mut all = Sum::default();
         sets.iter().for_each(|(name, at)| all.add(sum_of_set(&host(name), *at, [true, true])));

@@ -1,5 +1,5 @@
-//! One export of one host: its address, its topic and its content. All other modules of the
-//! exchange share these types.
+//! The types that describe one export: its address, its topic and its content. All other modules of
+//! the exchange use these types.
 
 use std::collections::BTreeMap;
 use std::fmt;

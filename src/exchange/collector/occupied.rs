@@ -30,8 +30,8 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// All objects that a resource with these fields manages. If `built` already holds the
-    /// resource, it is not built again.
+    /// All objects that a resource with these fields manages. Finding them needs the built
+    /// resource. The parameter `built` is a cache that can save this work.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {
@@ -46,8 +46,8 @@ impl Subject {
         }
     }
 
-    /// Whether `others` contains this object, a part of this object, or the file that this object
-    /// belongs to.
+    /// Whether `self` overlaps any entry of `others`. Equal entries overlap. A whole file also
+    /// overlaps each of its parts, such as a line.
     pub(super) fn overlaps(&self, others: &BTreeSet<Subject>) -> bool {
         others.contains(self)
             || match self {
@@ -74,8 +74,8 @@ impl Occupied {
             occupied.fields.insert(resource.id.clone(), resource.fields.clone());
             for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
                 match subject {
-                    // If this host manages even one line of a file, other hosts must not edit that
-                    // file.
+                    // If the local graph manages even one line of a file, no collected resource may
+                    // edit that file.
                     Subject::Path(path) | Subject::Part(path, _) => {
                         occupied.targets.entry(path).or_insert_with(|| resource.id.clone());
                     }

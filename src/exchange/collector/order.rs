@@ -135,7 +135,8 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
                 last = before;
             }
             way.reverse();
-            // Move `to` to the front, so that the reported cycle begins with the new edge.
+            // Move the last vertex to the front, so that the reported cycle begins with the new
+            // edge.
             way.rotate_right(1);
             return Some(way);
         }

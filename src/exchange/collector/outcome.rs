@@ -18,7 +18,7 @@ pub enum ReasonCode {
     Xc02,
     /// Another resource manages the same path.
     Xc03,
-    /// The path leaves the rule's directory.
+    /// The path is outside the directory that the collect rule permits.
     Xc04,
     /// A template failed because of an undefined name, a wrong type, or too much computation.
     Xc05,
@@ -91,32 +91,33 @@ pub struct HeldExport {
     pub id: ResourceId,
     /// The hosts that export it.
     pub from: Vec<HostName>,
-    /// The machine-readable reason.
+    /// The complete message for the user, in the form `CODE SUBJECT: TEXT`. Advice on what to do
+    /// and the ID of the rule may follow.
     pub code: ReasonCode,
     /// The reason. This is the whole line `CODE SUBJECT: TEXT[; ACTION][ (rule ID)]`.
     pub message: String,
 }
 
 impl HeldExport {
-    /// Whether this host may have applied an earlier version of the export. The export still
-    /// exists, so the resource from the earlier version must not be removed.
+    /// Whether this host may have applied the export earlier, before the current problem arose. If
+    /// so, a file from that time may still exist, and `purge` must not remove the file.
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
-            // No agent publishes a name with control characters, so such an export was never
-            // applied.
+            // A name with control characters is always rejected, so no earlier version of such an
+            // export can have been applied.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
             // XC12 means an unknown kind or an unknown record format. An export of an unknown kind
-            // was never applied. An export of a known kind may have been applied in an older
-            // format.
+            // was never applied. If the kind is known, an earlier version of the export may have
+            // had a format that this agent can read.
             ReasonCode::Xc12 => kind::find(self.id.kind()).is_some(),
             _ => false,
         }
     }
 }
 
-/// Creates the entry for an export that is not applied. `suffix` ends the message and names the
-/// rule.
+/// Creates a [`HeldExport`] and formats its message. The parameter `suffix` is appended to the
+/// message, for example `(rule r)`.
 pub(super) fn held(
     id: ResourceId,
     from: &HostName,
@@ -143,18 +144,19 @@ pub struct Collection {
     pub edges: Vec<EdgeSpec>,
     /// The exports that are not applied, sorted by kind and name.
     pub held: Vec<HeldExport>,
-    /// All messages without duplicates, sorted: the messages in `held` and the warnings about
-    /// rules.
+    /// The messages from the field `held` and the warnings about rules. The list is sorted and
+    /// deduplicated.
     pub messages: Vec<String>,
-    /// Whether some exports still exist but cannot be applied now. Resources that were created from
-    /// them earlier must not change.
+    /// Whether a problem, such as a conflict or a failed template, keeps some exports from being
+    /// applied. If so, `purge` must not run, because it could remove the files of these exports.
     pub is_withheld: bool,
     /// Whether a rule with `wait` is delaying changes.
     pub is_waiting: bool,
     /// The time at which the caller must run the next step, even if no input changes. The clock is
     /// the same as for the `now` argument of [`super::Collector::step`].
     pub next_look: Option<Duration>,
-    /// The resources that the agent must remove after a restart, if no host exports them by then.
+    /// The removals to save for the next start of the agent. The restarted agent carries out a
+    /// removal only if no host exports the resource any more.
     pub pending_removals: Vec<Collected>,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,

@@ -4,9 +4,11 @@
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
-//! - The resource's export may still exist, but cannot be applied.
+//! - An export was rejected, for example because a template failed. The resource may belong to that
+//!   export, and an error must not cause a removal.
 //! - Another resource on this host manages the same object.
-//! - The rule no longer permits the resource.
+//! - The rule was edited and no longer covers the resource, for example because `within` has
+//!   changed. A rule may remove only resources that it could also create.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,10 +27,13 @@ use crate::kind::{self, Kind};
 use crate::spec::rule::{Consent, Gone};
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// Removes each resource that a rule with `gone: remove` no longer produces. To do so, adds the
-/// resource's inverse to `resources`. `resources` must be sorted by kind and name, and stays
-/// sorted. `pending` lists the resources from before the agent restarted. This function drops the
-/// entries of `pending` that no longer need a removal.
+/// Schedules the removal of resources whose exports have disappeared, for rules with
+/// `gone: remove`. A removal is itself a resource, such as a file with `state: absent`. This
+/// function adds the removals to `resources`. That list must be sorted by kind and name, and stays
+/// sorted.
+///
+/// The parameter `pending` holds the removals that the agent saved before its last restart.
+/// Obsolete entries are dropped from it, for example if the resource is exported again.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -71,8 +76,10 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
     rules.full().filter(|rule| removes(&rule.declared))
 }
 
-/// Returns the inverse of a resource that was created since the agent started. If the resource must
-/// not be removed yet, returns the resource itself.
+/// Handles a resource that is in the running graph, but is no longer collected. Returns its
+/// replacement in the next graph: usually a removal, such as the file with `state: absent`. If it
+/// is too early to decide, returns the resource unchanged. `None` drops the resource from the graph
+/// without a removal.
 fn of_this_run(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -88,8 +95,8 @@ fn of_this_run(
     }
 }
 
-/// The resources in `pending` that must be removed now. If all exports are known, also drops the
-/// entries of `pending` that no longer need a removal.
+/// Goes through the removals that were saved before the agent restarted, and returns those that are
+/// due now. Once all exports are known, this function also drops obsolete removals from `pending`.
 fn of_earlier_runs(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -140,7 +147,7 @@ enum Removal {
     Goes,
 }
 
-/// Decides whether to remove a resource that its rule no longer makes.
+/// Decides whether to remove a resource that `rule` collected earlier, but does not collect now.
 fn removal(
     kind: &Kind,
     context: &Context<'_>,
@@ -155,8 +162,9 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // Match exports by kind and host, not by name. A rule may have renamed the resource, and
-    // somebody may have edited that rule afterwards.
+    // Look for a rejected export that this resource may have come from. Compare only kind and host.
+    // The names may differ, because the rule can rename exports and may have been edited in the
+    // meantime.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -164,26 +172,30 @@ fn removal(
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
-            // Do not remove a resource just because an `allow` entry or a decryption key is
-            // missing.
+            // The export still exists, but this host lacks the permission (`allow`) or the
+            // decryption key to apply it. That is no reason for a removal.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
-            // The export is not meant for this host any more.
+            // The export is now excluded for this host. Treat it like a withdrawn export.
             ReasonCode::Xc14 => {}
             _ if held.id == one.id => return Removal::Forgotten,
             _ => {}
         }
     }
-    // Until this host has read all exports, the export of this resource may still exist.
+    // A missing export may simply not have arrived yet. So remove the resource only after this host
+    // has read all exports.
     if context.known.now { Removal::Goes } else { Removal::Stays }
 }
 
-/// The resources that the agent must remove after a restart, if no host exports them by then. The
-/// list contains the inverses of the resources in `collected`. It also contains those removals from
-/// `before` that are still pending.
+/// Lists the removals to save on disk for the next start of the agent. A removal is a resource such
+/// as a file with `state: absent`. The restarted agent applies it if the matching export has
+/// disappeared.
 ///
-/// The list omits this host's own exports. After a restart, they would look withdrawn until the
-/// agent publishes them again. The list also omits any inverse that has a possibly secret field,
-/// because the list is stored on disk.
+/// The list has a removal for each collected resource whose rule has `gone: remove`. It also keeps
+/// the unfinished removals from the previous list, the parameter `before`. There are two
+/// exceptions:
+/// - This host's own exports are left out. They can be missing from the store after a restart,
+///   until the agent publishes them again.
+/// - A removal is left out if one of its fields may be secret. Secrets must not reach the disk.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

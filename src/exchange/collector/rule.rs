@@ -1,6 +1,6 @@
 //! Applies a full (non-legacy) collect rule to one export. The rule first checks that the kind is
 //! allowed. It then renames the export, drops fields and sets fields. Finally, it checks the field
-//! types, the required `allow` entries and the path.
+//! types and the path. A risky field must also be permitted by the rule's `allow` list.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -103,7 +103,9 @@ impl CompiledRule {
                 let text = format!("the path {} is outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // The rule has chosen the path, so the export may set the mode, owner and group.
+            // Normally, an export must not change the mode, owner or group of the rule's directory
+            // itself (see the next arm). But here the rule sets the path, so the exporting host
+            // cannot simply choose that directory as its target.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
@@ -117,8 +119,9 @@ impl CompiledRule {
 /// The names that the resource kinds use for their path field.
 const PLACES: [&str; 2] = ["path", "file"];
 
-/// The directory that paths must stay in. If the rule has neither `within` nor `into`, this is the
-/// fixed directory at the start of the rule's path template.
+/// The directory to which the rule confines its resources. The rule's setting `within` takes
+/// precedence, then its setting `into`. Without either, the directory is taken from the path
+/// template: `/srv/{{ name }}` gives `/srv/`.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));
@@ -128,8 +131,8 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// The exported fields, such as `dirname`, that could override the path set by the rule. The caller
-/// removes them.
+/// If the rule sets the path, returns the other fields that could override this path, such as
+/// `dirname`. The caller removes these fields from the export.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
         [place, others @ ..] if set.contains_key(*place) => {
@@ -139,7 +142,7 @@ fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     }
 }
 
-/// The path that a resource of this kind manages, if its fields contain one.
+/// The path that the resource manages. `None` if resources of this kind have no path.
 fn path_of(kind: &Kind, id: &ResourceId, fields: &Fields) -> Option<String> {
     match kind.places() {
         [] => None,
@@ -181,7 +184,7 @@ impl FieldTemplate {
         }
     }
 
-    /// The value for a field of this kind.
+    /// Renders the template as the value of `field`. The resource kind determines the field's type.
     pub(super) fn value(
         &self,
         kind: &Kind,
@@ -265,8 +268,8 @@ pub(super) fn take(
     };
     consent_to_kind(&rule.declared, one).map_err(|why| refuse(address.id(), why))?;
     one.fields().map_err(|why| refuse(address.id(), why))?;
-    // A rule with neither `name` nor `set` renders no templates here, so do not copy the export's
-    // data.
+    // Preparing the template variables copies the export's data. Skip that work if the rule has no
+    // templates to render, that is, if both `name` and `set` are absent.
     let seen = match rule.name.is_none() && rule.set.is_empty() {
         true => TemplateValues { open: Vars::of_host(me), opened: None },
         false => one.seen(me),
@@ -300,8 +303,9 @@ fn make(
     }
     let mut fields = one.fields()?.clone();
     let dropped = keep(&said.take, &mut fields);
-    // `given` tracks the fields whose values depend on the exporting host. These fields decide
-    // which `allow` entries the rule needs.
+    // Keep a second map with only those fields that the exporting host can influence. If such a
+    // field is risky, the rule must permit it in its `allow` list. A literal value that the rule
+    // sets itself is trusted.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;

@@ -91,8 +91,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
-/// Explains one export. `became` is the resource that was made from the export. If no resource was
-/// made, `held` may say why.
+/// Explains one export. The third parameter holds the ID of the resulting resource, if there is
+/// one. Otherwise it may hold a message that says why the export was not applied.
 fn explained(
     export: &Export,
     is_proved: bool,
@@ -192,7 +192,7 @@ pub(super) fn policy_rule(number: usize, policy: &Policy) -> String {
     format!("rule {number}: {hosts} {verb} {kinds}{names}{channels}")
 }
 
-/// Explains why this host matches the export's recipients (`to`).
+/// Explains why this host is one of the export's recipients.
 pub(super) fn to_us(to: &HostSelector, me: &ThisHost) -> String {
     match to {
         all if all.is_everybody() => "everybody".to_owned(),

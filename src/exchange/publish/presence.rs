@@ -1,6 +1,7 @@
-//! Decides whether this agent may publish under the name of its host. This agent replaces another
-//! agent only if the cluster has given the host name to this agent. Without this rule, two agents
-//! with one name would overwrite each other's exports forever.
+//! Decides whether this agent may publish under the name of its host. If two agents published under
+//! one name, they would overwrite each other's exports forever. So a newcomer waits while the name
+//! is in use. It takes over immediately only if the cluster has reassigned the name to the
+//! newcomer.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
@@ -41,11 +42,11 @@ pub enum Rival {
     Unknown,
 }
 
-/// The owner of this host's presence record, which is the key that marks the host as online.
+/// Says who owns this host's presence record. That record is the key that marks the host as online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
-    /// The record belongs to this agent. If the agent wrote the record before a restart, it
-    /// continues the same session.
+    /// The record belongs to this agent, which may have written it before a restart. The agent
+    /// keeps the session ID from the record, so that its exports stay live.
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,
@@ -54,15 +55,18 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// The record belongs to an agent that has lost the host name to this agent. This happens when
-    /// a host is reinstalled, or when a snapshot is restored on a new machine.
+    /// The record belongs to a predecessor, and the cluster has since given the host name to this
+    /// agent. This happens when a host is reinstalled, or when a snapshot is restored on a new
+    /// machine.
     Inherited {
-        /// The session to continue. The old exports stay live until this agent replaces them.
+        /// The predecessor's session ID. This agent adopts the ID, which keeps the old exports live
+        /// until they are replaced.
         session: String,
         /// The revision of the presence record.
         revision: i64,
     },
-    /// The record is missing or has no lease, so this agent may write it.
+    /// This agent may write the record, because the record is missing or has no lease. A record
+    /// without a lease does not prove that an agent is alive.
     Free {
         /// The revision of the key that has to be replaced, if there is one.
         replaces: Option<i64>,
@@ -75,8 +79,11 @@ pub enum PresenceState {
     },
 }
 
-/// Finds out whether this agent, another agent or no agent owns the host's presence record.
-/// `written` is the revision of this agent's last write to the exports, or 0 if there was none.
+/// Finds out who owns the host's presence record.
+///
+/// The parameter `written` is the revision at which this process last published exports, or 0 if it
+/// has not published yet. A later publication by another process reveals that a copy of this agent
+/// is running.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,
@@ -104,8 +111,8 @@ pub fn standing(
     }
 }
 
-/// Whether another process with the same state directory has published since this process last did.
-/// If so, this process stops publishing. If it continued, the two processes would overwrite each
+/// Whether another process with the same state directory has published after this process's last
+/// write. If so, this process stops publishing. Otherwise the two processes would overwrite each
 /// other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);

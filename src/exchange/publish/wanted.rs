@@ -1,6 +1,6 @@
 //! Computes the exports that a graph file declares for one host. Each export has a name, fields,
-//! recipients and a lifetime. If an export cannot be computed, the agent reports it and publishes
-//! no part of it.
+//! recipients and a lifetime. If an export has an error, such as a failing template, the agent
+//! reports the error and publishes no part of that export.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,7 @@ pub enum Sealing {
 }
 
 impl WantedExport {
-    /// Creates an export that every host may collect. It expires when the exporting host goes
+    /// Creates an export that every host may collect. The export expires when its own host goes
     /// offline.
     pub fn plain(channel: &str, kind: &str, name: &str, fields: Fields) -> Self {
         WantedExport {
@@ -74,7 +74,7 @@ impl WantedExport {
         }
     }
 
-    /// The names of the sealed fields and the hosts that can decrypt them.
+    /// Says which fields are encrypted, and for which hosts. `None` if nothing is encrypted yet.
     pub(crate) fn seal(&self) -> Option<&Seal> {
         match &self.sealing {
             Sealing::Done(seal) => Some(seal),
@@ -105,8 +105,9 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
     let here = |one: &&ResourceSpec| {
         one.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))
     };
-    // Treat an unreadable policy as empty, so that this host does not withdraw its exports.
-    // Collecting hosts reject all new exports while the policy is unreadable.
+    // If the policy is unreadable, use an empty policy, which denies nothing. This host then keeps
+    // publishing instead of withdrawing its exports. That is safe, because no host collects
+    // anything new while the policy is unreadable.
     let judge = policy.judge().unwrap_or_default();
     let vars = Vars::of_host(me);
     let resources = program.resources.iter().filter(here);

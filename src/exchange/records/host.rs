@@ -19,8 +19,8 @@ pub struct Session {
     /// The session ID. A restarted agent keeps its session ID if the host's presence record has not
     /// expired yet.
     pub session: String,
-    /// The timestamp for the records that the agent writes, in seconds since 1970 by the host's own
-    /// clock.
+    /// The timestamp for the records that the agent writes, in seconds since 1970. It comes from
+    /// the host's own clock.
     pub at: Option<u64>,
 }
 
@@ -43,8 +43,8 @@ pub struct Publisher {
     pub instance: String,
     /// The ID of the process that wrote this record.
     pub run: String,
-    /// The ID of the session that wrote this record. The host's exports count as live while its
-    /// presence record has the same session ID.
+    /// The ID of the session that wrote this record. The session lasts as long as the host's
+    /// presence record has the same ID. During that time, the host's exports are live.
     pub session: String,
     /// The version number ("generation") of the last completely written export set. Records with a
     /// higher generation belong to a set that is still being written.
@@ -54,9 +54,11 @@ pub struct Publisher {
     pub count: usize,
     /// The digest of the set of exports. The digest is used only for display.
     pub digest: String,
-    /// The topics of the records, as `CHANNEL/KIND`.
+    /// Each combination of channel and kind ("topic") in which the host has exports, as
+    /// `CHANNEL/KIND`.
     pub slots: Vec<String>,
-    /// The checksum of the records in each topic. `None` if an older agent wrote the record.
+    /// For each topic, the checksum of the host's exports. `None` for older agents, which publish
+    /// no checksums.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sets: Option<BTreeMap<String, String>>,
 }
@@ -113,7 +115,8 @@ impl Publisher {
 }
 
 impl Presence {
-    /// Creates a presence record from the ID of the agent's state directory and its session ID.
+    /// Creates a presence record. The parameter `instance` is the ID of the agent's state
+    /// directory.
     pub fn new(instance: &str, session: &str) -> Self {
         Presence {
             v: VERSION,
@@ -135,7 +138,8 @@ impl Presence {
     }
 }
 
-/// Whether an operator's record decommissions the host.
+/// Whether an operator has marked a host as decommissioned. `bytes` is the value of the key
+/// `h/HOST`.
 pub fn is_decommissioned(bytes: &[u8]) -> bool {
     let said = serde_json::from_slice::<serde_json::Map<String, Json>>(bytes);
     said.is_ok_and(|said| said.get("decommissioned") == Some(&Json::Bool(true)))

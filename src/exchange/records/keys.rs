@@ -7,20 +7,19 @@ use crate::exchange::{Address, ExportTopic};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::PREFIX;
 
-/// The part after [`PREFIX`] in the key of an export record.
+/// The key segment for export records. This segment, or one of those below, follows [`PREFIX`].
 const RECORD: &str = "x";
-/// The part after [`PREFIX`] in the key of a publisher record, which describes all exports of a
-/// host.
+/// The key segment for publisher records. A publisher record describes all exports of a host.
 const PUBLISHER: &str = "xo";
-/// The part after [`PREFIX`] in the key of a presence record, which shows that a host is online.
+/// The key segment for presence records. A presence record shows that a host is online.
 const PRESENCE: &str = "s";
-/// The part after [`PREFIX`] in the keys of a body, which stores large fields in pieces.
+/// The key segment for bodies. A body holds export fields that are too large for their record.
 const BODY: &str = "xb";
-/// The part after [`PREFIX`] in the key of an operator's record about a host.
+/// The key segment for the settings that operators have given a host, such as labels.
 const HOST: &str = "h";
-/// The part after [`PREFIX`] in the key of a host's convergence record.
+/// The key segment for the convergence records of hosts.
 const CONVERGENCE: &str = "conv";
-/// The part after [`PREFIX`] in the key of a host's public key for sealing.
+/// The key segment under which each host publishes its public encryption key.
 const SEAL: &str = "sk";
 
 /// A parsed key of the exchange.
@@ -32,8 +31,8 @@ pub enum Key {
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// A key that keeps a host's exports live after the host has gone offline. The number says for
-    /// how many seconds.
+    /// A key that keeps a host's exports live after the host has gone offline. The number is the
+    /// length of this period, in seconds.
     Lifetime(HostName, u64),
     /// An operator's record about a host.
     Host(HostName),
@@ -65,7 +64,7 @@ pub fn hosts_prefix() -> String {
     format!("{PREFIX}{HOST}/")
 }
 
-/// The key of the operators' record about a host.
+/// The key of the settings that operators have given a host, such as its labels.
 pub fn host_info(host: &HostName) -> String {
     format!("{PREFIX}{HOST}/{}", encode_segment(host.as_str()))
 }
@@ -80,24 +79,24 @@ pub fn bodies_prefix(from: &HostName) -> String {
     format!("{PREFIX}{BODY}/{}/", encode_segment(from.as_str()))
 }
 
-/// The key of one piece of a body (separately stored large fields). `digest` has the form
-/// `sha256:HEX`.
+/// The key of one piece of a body. A body holds export fields that are too large for their record.
+/// `digest` has the form `sha256:HEX`.
 pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
     let digits = digest.strip_prefix("sha256:").unwrap_or(digest);
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))
 }
 
-/// Parses the key of a body piece of the host `from`. Returns the digest of the body and the number
-/// of the piece.
+/// The inverse of [`chunk`]: extracts the digest and the piece number from a key. Returns `None` if
+/// `chunk` cannot produce the key for this host.
 pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
     let (digits, number) = key.strip_prefix(&bodies_prefix(from))?.split_once('/')?;
     let found = (format!("sha256:{}", decode_segment(digits)?), number.parse().ok()?);
     (chunk(from, &found.0, found.1) == key).then_some(found)
 }
 
-/// The common prefix of export records and publisher records. A client that watches this prefix
-/// receives both types of record in the order in which they were written. The prefix also covers
-/// bodies.
+/// The prefix that covers the exports (`x/`), each host's summary of its exports (`xo/`), and
+/// separately stored large fields (`xb/`). A single watch on this prefix receives all of these in
+/// the order in which they were written.
 pub fn exports_prefix() -> String {
     format!("{PREFIX}{RECORD}")
 }
@@ -134,7 +133,7 @@ pub fn convergence(from: &HostName) -> String {
     format!("{PREFIX}{CONVERGENCE}/{}", encode_segment(from.as_str()))
 }
 
-/// The host whose convergence record has this key.
+/// The inverse of [`convergence`]: extracts the host name from a key.
 pub fn convergence_of(key: &str) -> Option<HostName> {
     host(key.strip_prefix(PREFIX)?.strip_prefix(CONVERGENCE)?.strip_prefix('/')?)
 }
@@ -149,7 +148,7 @@ pub fn seal_key(host: &HostName) -> String {
     format!("{PREFIX}{SEAL}/{}", encode_segment(host.as_str()))
 }
 
-/// The host whose public key is stored under this store key.
+/// The inverse of [`seal_key`]: extracts the host name from a store key.
 pub fn seal_key_of(key: &str) -> Option<HostName> {
     let found = host(key.strip_prefix(&seal_keys_prefix())?)?;
     (seal_key(&found) == key).then_some(found)

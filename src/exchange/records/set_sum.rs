@@ -1,6 +1,6 @@
 //! A checksum over the export records of one host. A collecting host uses it to detect whether all
 //! these records have arrived. The order of the records does not matter. The checksum need not
-//! resist forgery, because a host could fake only the checksum of its own exports.
+//! resist forgery: a host writes only its own checksum, and it already controls its own exports.
 
 use sha2::{Digest, Sha256};
 

@@ -111,7 +111,7 @@ impl From<Listed> for Document {
     }
 }
 
-/// The state of a record that other hosts may collect.
+/// The state that marks an export as available to other hosts.
 const LIVE: &str = "live";
 
 /// Reads an exports document, or the filtered output of `quorate exports list --json`.
@@ -177,7 +177,9 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // Write an empty list, since a missing `to` would let every host collect the export.
+            // The recipients are selected by labels, which go into the field `to_labels`. Also
+            // write an empty list of host names. A reader that ignores `to_labels` would take a
+            // missing list to mean "all hosts".
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;

@@ -1,5 +1,5 @@
-//! Decides which messages about exports mark the agent's health as degraded. Only the code at the
-//! start of the message counts, such as `XC05`. These codes are part of quorate's interface.
+//! Decides which messages about exports mark the agent's health as degraded. The decision depends
+//! on the message code at the start, such as `XC05`. These codes are part of quorate's interface.
 
 /// Whether the message reports a missing resource: an export that is not applied, or an export of
 /// this host that is not published. Exports that a policy or a rule excludes do not count as
@@ -8,8 +8,8 @@ pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {
         "XC02" | "XC11" | "XC12" | "XC13" => false,
-        // An XC14 message degrades the agent's health only if the message says that the policy
-        // cannot be read.
+        // XC14 usually reports an export that is excluded on purpose. It degrades the agent's
+        // health only if it reports an unreadable policy.
         "XC14" => text.starts_with("exports:"),
         _ => ["XC", "XE"].iter().any(|kind| {
             let number = code.strip_prefix(kind);
@@ -18,8 +18,8 @@ pub fn degrades(message: &str) -> bool {
     }
 }
 
-/// Searches these messages for resources that were not applied because a template failed. The
-/// reasons are left out, because they could contain secrets.
+/// Finds the messages about failed templates, and returns the resources that they name. The result
+/// omits the error texts, because those could contain secrets.
 pub fn template_failures(messages: &[String]) -> Vec<String> {
     let resource = |message: &String| {
         let (subject, _) = message.strip_prefix("XC05 ")?.split_once(": ")?;

@@ -65,15 +65,15 @@ pub struct Row {
     /// The export's fields, if the request asked for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Map<String, Json>>,
-    /// The body (separately stored large fields) that must still be fetched. Set only if the
-    /// request asked for the fields and they are too large for the record.
+    /// A reference to fields that are too large for the record and must still be fetched. Always
+    /// `None` if the request did not ask for fields.
     #[serde(skip)]
     pub missing_body: Option<Body>,
 }
 
 impl Row {
-    /// Adds the fields that were fetched from [`Row::missing_body`]. If the fetch failed, adds the
-    /// reason instead.
+    /// Adds the large fields after they have been fetched (see [`Row::missing_body`]). If the fetch
+    /// failed, adds the reason instead.
     pub fn add_fields(&mut self, content: Content) {
         self.fields = content.open().map(json_fields);
         if let Some(fields) = &mut self.fields {
@@ -100,12 +100,13 @@ pub struct StoredSite {
     pub policy: Snapshot,
     /// The public keys of all hosts, used for sealing.
     pub keys: Snapshot,
-    /// The store revision at which etcd began to authenticate the writer of each record.
+    /// The store revision at which etcd authentication took effect.
     pub proved: Option<i64>,
 }
 
-/// The key prefixes to read, one for each snapshot in [`StoredSite`]. They are in the same order as
-/// the fields of that struct. The first prefix selects only records of this channel and kind.
+/// The key prefixes to read for a [`StoredSite`], in the order of that struct's fields. The
+/// optional parameters `channel` and `kind` narrow the first prefix, which covers the export
+/// records.
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
         records_prefix(channel, kind),
@@ -131,8 +132,8 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// The export lifetimes that have not expired yet. Each entry is a host and a lifetime in
-    /// seconds. The lifetime starts when the host goes offline.
+    /// An export can outlive its host's agent by a number of seconds. This set has an entry (host,
+    /// seconds) as long as that period has not run out.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

@@ -65,7 +65,7 @@ pub enum Request {
     Auth(AuthVerb),
     /// Removes records of hosts that are offline.
     Purge {
-        /// Only records of this host. `None` means all hosts that are offline.
+        /// Restricts the purge to the host with this name. `None` means all hosts that are offline.
         from: Option<String>,
         /// Only lists the records that would be removed.
         dry: bool,
@@ -155,7 +155,7 @@ pub struct AuthRow {
     pub by: Option<String>,
     /// When authentication was enabled, in seconds since 1970.
     pub at: Option<u64>,
-    /// The store revision at which etcd began to authenticate the writer of each record.
+    /// The store revision at which etcd authentication took effect.
     pub proved: Option<i64>,
     /// The etcd users, if the answering host may list them.
     pub users: Vec<String>,

@@ -13,8 +13,9 @@ use crate::exchange::records::{keys, record};
 use crate::ident::HostName;
 use crate::store::{Compare, Entry, Op};
 
-/// The digests of the bodies that `host` still needs after the records listed in `gone` are
-/// removed. A body holds all fields of an export if they are too large for its record.
+/// Finds the bodies that a purge must keep for `host`, and returns their digests. A body holds the
+/// fields of an export that is too large for a single record. The parameter `gone` holds the keys
+/// of the purged records.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)
@@ -22,7 +23,7 @@ pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTr
         .collect()
 }
 
-/// The records of `host` except those listed in `gone`.
+/// The records of `host` that remain after a purge. The parameter `gone` holds the purged keys.
 fn left<'a>(
     parts: &'a StoredSite,
     host: &'a HostName,
@@ -35,10 +36,12 @@ fn left<'a>(
     })
 }
 
-/// The new publisher record of `host` after the records listed in `gone` are removed. Commit the
-/// returned operation together with the last removal. The returned condition checks that the
-/// publisher record is unchanged. Returns `None` if the host runs an older agent, which publishes
-/// no checksums.
+/// Builds the operation that updates a host's summary of its exports (the publisher record) after a
+/// purge. The parameter `gone` holds the keys of the purged records. The operation comes with a
+/// condition, which checks that the summary has not changed in the meantime. Commit both together
+/// with the last removal.
+///
+/// Returns `None` if the host runs an older agent, which publishes no checksums.
 pub fn closing(
     parts: &StoredSite,
     host: &HostName,
@@ -53,8 +56,9 @@ pub fn closing(
         count += 1;
         let decoded = record::decode(&address.kind, &left.value);
         let sum = sums.entry(address.slot().to_string()).or_default();
-        // A record that this agent cannot read is left out of the sum. This is safe, because
-        // collecting hosts do not wait for unreadable records.
+        // An unreadable record has no digest, so it cannot be added to its topic's checksum. That
+        // does no harm: a host that finds an unreadable record in a topic skips the comparison of
+        // that topic's checksum.
         if let Some(digest) = decoded.digest {
             sum.add(Sum::of(&address.name, decoded.life, &digest));
         }

@@ -1,5 +1,5 @@
-//! Tests the exporting side: which exports a graph file publishes on each host, and which hosts may
-//! collect them.
+//! Tests the exporting side: what each host publishes for a given graph file, and which hosts may
+//! collect these exports.
 
 use super::*;
 use crate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};

@@ -125,7 +125,7 @@ impl Try {
         Arc::new(Site { complete: true, hosts, policy, proved: self.proved })
     }
 
-    /// The result of the first step when all exports are known.
+    /// Runs one step of a new collector, with all exports known, and returns the result.
     fn run(&self) -> Collection {
         let exports: Vec<Arc<Export>> = self.exports.iter().cloned().map(Arc::new).collect();
         self.step(&mut Collector::default(), 0, &exports)

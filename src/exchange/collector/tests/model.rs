@@ -133,7 +133,7 @@ proptest! {
                 prop_assert_eq!(result_path(one.id.name(), &one.fields), wanted);
             }
             ([], None) => prop_assert_eq!(found.held[0].code, ReasonCode::Xc04),
-            // The collector rejects an invalid path, even if the model computes one.
+            // The model does not validate its result. The collector rejects an invalid path.
             ([], Some(wanted)) => {
                 let said = &found.messages;
                 prop_assert_eq!(found.held[0].code, ReasonCode::Xc07, "{} {:?}", wanted, said);

@@ -229,7 +229,8 @@ fn gathered_resource_keeps_last_value_on_template_error() {
     assert!(held.messages[0].starts_with("XC05 file[up]: "), "{:?}", held.messages);
 }
 
-/// The messages of a rule that gathers five exports. The hosts in `unlabelled` export no `role`.
+/// Runs a `gather` rule with this template over the exports of web1 to web5, and returns the
+/// messages. Each export has the label `role`, unless the number of its host is in `unlabelled`.
 fn messages_of_gather(template: &str, unlabelled: &[usize]) -> Vec<String> {
     let gather = format!("{{kind: file, name: up, path: /srv/up, content: \"{template}\"}}");
     let up = |n: usize| {

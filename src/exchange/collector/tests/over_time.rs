@@ -100,8 +100,8 @@ fn waiting_rule_applies_endless_changes_after_max() {
             taken.push(found[0].1.clone());
         }
     }
-    // `quiet` is 300 ms, so `max` defaults to ten times that: 3 s. The first change is at 200 ms,
-    // so the rule applies a change at 3200 ms (step 16).
+    // `max` defaults to ten times `quiet`, which gives 3 s. The wait begins with the first change,
+    // at 200 ms, and ends at 3200 ms. At 200 ms per step, that is step 16.
     assert_eq!(taken, ["/0", "/16", "/32"]);
 }
 
@@ -268,7 +268,8 @@ fn nothing_is_removed_while_exports_are_incomplete() {
     assert_eq!(agent.at(3).resources, removed, "a started removal continues");
 }
 
-/// A test setup whose rule collects `line` resources, renames them and has `gone: remove`.
+/// A test setup with one rule for resources of the kind `line`. The rule renames them and has
+/// `gone: remove`.
 fn lines() -> Try {
     let line = export("web1", "line[a]", &[], &[("file", "/etc/motd"), ("content", "x")]);
     let rule = "collect:\n- {rule: r, kind: line, within: /etc/, where: {host: web1}, gone: \
@@ -498,7 +499,7 @@ fn edited_file_ends_every_wait_at_once() {
     let found = agent.at(2);
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
     assert_eq!((found.is_waiting, found.next_look), (false, None));
-    // A change of the site data, such as a new host, also ends the rule's wait.
+    // The rule also stops waiting if the cluster-wide settings change, here by a new host.
     agent.hears(&[("a", "/a")]);
     assert_eq!(ids(&agent.at(3)), ["file[a]", "file[b]"], "the rule waits");
     agent.site.hosts.insert(host("web9"), HostInfo::default());

@@ -102,8 +102,8 @@ fn powerful_kind_needs_authenticated_exporter() {
         channels: all(),
     }]);
     assert_eq!(ids(&site.run()), ["exec[x]"]);
-    // An export counts as authenticated if its revision is at least `proved`. This export was
-    // written at revision 1.
+    // The field `proved` is the revision at which etcd authentication began. This export was
+    // written at revision 1. It counts as authenticated only if authentication had begun by then.
     site.hosts.clear();
     for (proved, wanted) in [(None, 0), (Some(2), 0), (Some(1), 1)] {
         site.proved = proved;

@@ -22,8 +22,8 @@ use crate::ident::{HostName, NAME_BYTES_MAX};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Compare, Op, Txn};
 
-/// The maximum number of operations in one transaction. etcd allows 128. Two are reserved, for the
-/// host's publisher record and its presence record.
+/// The maximum number of operations in one transaction. etcd allows 128. Two are reserved: one for
+/// the host's summary of its exports, and one for the key that marks the host as online.
 pub const OPS_MAX: usize = 126;
 /// The maximum number of bytes in keys and values of one transaction. etcd allows 1.5 MiB including
 /// all overhead.
@@ -32,7 +32,7 @@ pub const BYTES_MAX: usize = 1 << 20;
 /// One record of this host in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRecord {
-    /// The version number ("generation") that the host's export set had when the record was
+    /// The version number ("generation") of the host's exports at the time when the record was
     /// written.
     pub generation: u64,
     /// The lifetime of the export.
@@ -44,14 +44,14 @@ pub struct OwnRecord {
     pub body: Option<String>,
     /// The store revision of the last change.
     pub revision: i64,
-    /// Whether some of the export's fields are sealed.
+    /// Whether some of the export's fields are sealed (encrypted).
     pub sealed: bool,
-    /// Whether the record was written without etcd authentication. Such a record must be written
-    /// again, even if its content is unchanged.
+    /// Whether the record was written without etcd authentication. Any client could have forged
+    /// such a record, so the agent writes it again even if the content is unchanged.
     pub doubted: bool,
 }
 
-/// The export data stored under this host's name. It does not matter which agent wrote the data.
+/// Everything that the store holds about this host's exports, regardless of which agent wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct StoredExports {
     /// The revision of the publisher record, if there is one.
@@ -60,23 +60,24 @@ pub struct StoredExports {
     pub publisher: Option<Publisher>,
     /// All records, including records from earlier agent processes and from other graph files.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// For each body digest, the indexes of the pieces that are in the store. A body holds large
-    /// fields that are stored separately.
+    /// Large fields are stored outside their record, as a body that is split into pieces. This map
+    /// gives the numbers of the stored pieces for each body, by the body's digest.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The lifetimes of this host's exports, except those that have expired. A lifetime is the
-    /// number of seconds for which exports stay live after the host has gone offline.
+    /// A lifetime is the number of seconds for which exports stay live after the host has gone
+    /// offline. This set holds each lifetime whose key is still in the store.
     pub lifetimes: BTreeSet<u64>,
 }
 
 impl StoredExports {
-    /// Marks all records older than the revision `since`, so that they are written again. etcd did
-    /// not authenticate writers before that revision.
+    /// Schedules a rewrite of every record that was written before etcd authentication began. The
+    /// parameter `since` is the revision at which it began.
     pub fn doubt_before(&mut self, since: i64) {
         let old = self.records.values_mut().filter(|record| record.revision < since);
         old.for_each(|record| record.doubted = true);
     }
 
-    /// The record at this address and its digest. `None` unless the record has sealed fields.
+    /// Looks up a record that has sealed fields, and returns it with the digest of its content.
+    /// Returns `None` for all other records.
     fn sealed(&self, address: &Address) -> Option<(&OwnRecord, &str)> {
         let known = self.records.get(address).filter(|known| known.sealed)?;
         Some((known, known.digest.as_deref()?))
@@ -95,7 +96,8 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many exports keep their stored version because the local resource has not succeeded yet.
+    /// How many exports keep their stored version for now. A new version of such an export is
+    /// published only after a resource on this host has succeeded.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -249,7 +251,8 @@ fn bad_name(name: &str) -> Option<String> {
 /// The operations on records.
 #[derive(Default)]
 pub(super) struct RecordChanges {
-    /// Pieces of bodies that are missing in the store.
+    /// Writes for fields that are too large for their record. Each operation stores one missing
+    /// piece of these fields.
     bodies: Vec<Op>,
     puts: Vec<Op>,
     deletes: Vec<Op>,
@@ -257,7 +260,8 @@ pub(super) struct RecordChanges {
     kept: Vec<Op>,
 }
 
-/// An encoded record, with a body for fields that do not fit into it.
+/// An encoded record. If the export's fields are too large for the record, they are encoded
+/// separately in the field `body`.
 struct Written {
     value: Vec<u8>,
     body: Option<(Body, Vec<u8>)>,
@@ -266,7 +270,8 @@ struct Written {
 pub(super) struct Writer<'a> {
     own: &'a StoredExports,
     session: &'a Session,
-    /// The generation (version number) of the exports that collecting hosts currently use.
+    /// The version number ("generation") of the last completely published exports. Other hosts
+    /// currently use this version.
     closed: u64,
     /// The generation that the newly written records get.
     generation: u64,
@@ -283,8 +288,8 @@ impl Writer<'_> {
             to: export.to.clone(),
             seal: export.seal().cloned(),
         };
-        // Try to store the fields in the record itself, unless their strings already exceed the
-        // size limit.
+        // Store the fields in the record itself if they fit. Skip the attempt if the string values
+        // alone exceed the size limit.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
             let value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
@@ -314,9 +319,12 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether the store already has this record. The record may come from an interrupted
-    /// publication. Returns false if the generation of the stored record is higher than the plan's
-    /// generation. Collecting hosts would reject such a record.
+    /// Whether the store already has an equal record, so that no write is needed. The stored record
+    /// may be left over from an interrupted publication.
+    ///
+    /// Each publication has a version number, the generation. A record with a higher generation
+    /// than this publication must be written again. Otherwise, other hosts would take the record
+    /// for part of an unfinished publication, and would keep waiting.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -326,7 +334,7 @@ impl Writer<'_> {
         })
     }
 
-    /// Whether the publisher record is already up to date.
+    /// Whether the host's summary of its exports (the publisher record) is already up to date.
     fn is_closed(&self, exports: usize) -> bool {
         match &self.own.publisher {
             None => exports == 0 && self.own.revision.is_none(),
@@ -362,8 +370,9 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Writes an empty placeholder record, which tells collecting hosts that a new generation has
-    /// begun. `key` belongs to a record that will be deleted anyway.
+    /// Builds a write that replaces the record at `key` with an empty one. The empty record has the
+    /// new version number (generation), which shows other hosts that a publication is in progress.
+    /// Pass only a key that the same publication deletes at its end.
     fn marker(&self, key: &str) -> Op {
         let kind = match keys::parse(key) {
             Some(keys::Key::Record(address)) => address.kind,
@@ -403,8 +412,10 @@ impl StoredExports {
 }
 
 impl Writer<'_> {
-    /// The checksum and the body digest of the stored record at `address`. `None` if that record
-    /// cannot be kept as it is.
+    /// Checks whether the stored record at `address` can stay until the new version of the export
+    /// is ready. If so, returns the record's checksum and the digest of its [`Body`], if any.
+    /// Returns `None` if the record is missing, unreadable or expired. Also returns `None` if the
+    /// record is in plain text but the export must now be encrypted.
     pub(crate) fn stays(
         &self,
         address: &Address,
@@ -421,7 +432,8 @@ impl Writer<'_> {
 }
 
 impl Writer<'_> {
-    /// The pieces of a body that are missing in the store.
+    /// Builds the writes for fields that are too large for their record (a [`Body`]). The bytes are
+    /// split into pieces, and pieces that the store already has are skipped.
     pub(crate) fn pieces(&self, me: &HostName, body: &Body, bytes: &[u8]) -> Vec<Op> {
         let there = self.own.bodies.get(&body.digest);
         let missing = record::pieces(bytes)
@@ -436,7 +448,9 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Removes the bodies that no record refers to.
+    /// Builds the transactions that delete large fields which no record uses any more. Such fields
+    /// are stored under separate keys (see [`Body`]). The parameter `named` holds the digests that
+    /// are still in use.
     pub(crate) fn garbage(&self, me: &HostName, named: &BTreeSet<String>) -> Vec<Txn> {
         let unnamed = self.own.bodies.iter().filter(|(digest, _)| !named.contains(*digest));
         let ops: Vec<Op> = unnamed
@@ -447,10 +461,10 @@ impl Writer<'_> {
         ops.chunks(OPS_MAX).map(|ops| Txn { when: Vec::new(), then: ops.to_vec() }).collect()
     }
 
-    /// Groups the writes of body pieces into transactions. No host reads these pieces until a
-    /// record refers to them.
+    /// Packs the operations from [`Self::pieces`] into transactions. No host reads these pieces
+    /// until a record refers to them.
     pub(crate) fn alone(&self, mut ops: Vec<Op>, me: &HostName) -> Vec<Txn> {
-        // Write each piece only once: two exports may have the same body.
+        // Write each key only once: two exports may have the same large fields.
         let mut seen = BTreeSet::new();
         ops.retain(|op| matches!(op, Op::Put { key, .. } if seen.insert(key.clone())));
         if ops.is_empty() {
@@ -474,9 +488,10 @@ fn texts(value: &Value) -> usize {
     }
 }
 
-/// Splits the operations into transactions. The first transaction always writes a record of the new
-/// generation. This record tells collecting hosts to keep using the previous exports until the last
-/// transaction arrives.
+/// Splits the operations into transactions. Other hosts must keep using the previous exports until
+/// the last transaction arrives. They do so as soon as they see a record with the next version
+/// number (generation). So the first transaction always writes such a record, even if the change
+/// only deletes.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -35,7 +35,7 @@ struct Model {
     entries: BTreeMap<String, Entry>,
     revision: i64,
     roster: Roster,
-    /// Snapshots of the collecting host's list of exports, one after each change.
+    /// The exports that a collector would see, recorded after each change.
     seen: Vec<Vec<(String, String)>>,
 }
 

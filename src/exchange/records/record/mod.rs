@@ -20,15 +20,13 @@ pub use crate::spec::rule::Lifetime as Life;
 use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
-/// The format version of publisher records, presence records and plain export records. A plain
-/// record has no labels, and every host may collect it. A record has a higher version if only
-/// certain hosts may collect it. Older agents do not check this restriction, so the higher version
-/// makes them skip the record.
+/// The basic format version. Publisher records and presence records always use it. An export record
+/// uses it unless the export needs a newer feature, such as a list of recipients. An older agent
+/// skips a record with a higher version, instead of applying it and ignoring the feature.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
-/// The format version of records whose lifetime is a duration, or whose fields are stored in a
-/// separate [`Body`].
+/// The format version of records that have a lifetime in seconds or a separate [`Body`].
 const VERSION_WITH_MORE: u64 = 3;
 /// The format version of records with sealed fields.
 const VERSION_WITH_SEAL: u64 = 4;
@@ -56,7 +54,7 @@ pub struct Record {
     pub labels: BTreeMap<String, String>,
     /// The hosts that may collect the export.
     pub to: HostSelector,
-    /// The names of the sealed fields and the hosts that can decrypt them.
+    /// Says which fields are encrypted, and for which hosts.
     pub seal: Option<Seal>,
 }
 
@@ -65,16 +63,17 @@ pub struct Record {
 pub struct Decoded {
     /// The record's generation number, or 0 if it cannot be read.
     pub generation: u64,
-    /// When the record expires. A record with an unreadable lifetime expires with the session.
+    /// The lifetime of the export. If the stored value is unreadable, the export expires when its
+    /// host goes offline.
     pub life: Life,
     /// The digest of the record's content, or `None` if the record cannot be read.
     pub digest: Option<String>,
     /// The export's fields, or the reason why they cannot be read.
     pub content: Content,
-    /// A reference to the body, which stores fields that are too large for the record. If there is
-    /// a body, `content` is known only after the body has been fetched.
+    /// Set if the fields are too large for the record and are stored separately. The field
+    /// `content` is then known only after they have been fetched.
     pub body: Option<Body>,
-    /// The names of the sealed fields and the hosts that can decrypt them.
+    /// Says which fields are encrypted, and for which hosts.
     pub seal: Option<Seal>,
     /// The export's labels. Empty if the record cannot be read.
     pub labels: BTreeMap<String, String>,
@@ -160,8 +159,8 @@ pub fn encode(kind: &str, record: &Record) -> Vec<u8> {
     written(kind, record, None)
 }
 
-/// Like [`encode`], but stores the fields in a separate body. Returns the encoded record, the
-/// [`Body`] that describes the body, and the body's bytes.
+/// Like [`encode`], but leaves the fields out of the record. Returns the encoded record, the
+/// reference that it holds instead of the fields, and the encoded fields.
 pub fn encode_apart(kind: &str, record: &Record) -> (Vec<u8>, Body, Vec<u8>) {
     let bytes = json(&wire_fields(&record.fields));
     let body = Body { digest: sha256(&bytes), size: bytes.len() };
@@ -383,7 +382,7 @@ pub(crate) fn sha256(bytes: &[u8]) -> String {
     text
 }
 
-/// The digest of fields: the name of the algorithm and the hash of their canonical JSON.
+/// Hashes the canonical JSON of these fields. The result has the form `sha256:HEX`.
 pub fn digest(fields: &Fields) -> String {
     sha256(&json(&wire_fields(fields)))
 }
@@ -395,12 +394,12 @@ pub struct About<'a> {
     pub labels: &'a BTreeMap<String, String>,
     /// The hosts that may collect the export.
     pub to: &'a HostSelector,
-    /// The names of the sealed fields and the hosts that can decrypt them.
+    /// Says which fields are encrypted, and for which hosts.
     pub seal: Option<&'a Seal>,
 }
 
-/// The digest of the whole content of a record. If the record has no labels, no restriction to
-/// certain hosts and no sealed fields, this digest equals the digest of the fields.
+/// The digest of a record's whole content: its fields, labels, recipients and encryption data. For
+/// a record that has only fields, the result is the same as from [`digest`].
 pub fn digest_of(fields: &Fields, about: About<'_>) -> String {
     digest_with(digest(fields), about)
 }
@@ -414,7 +413,7 @@ pub(crate) fn digest_with(fields: String, about: About<'_>) -> String {
     }
 }
 
-/// The largest size of one export's fields, in bytes of JSON.
+/// The maximum size of one export's fields after encoding them as JSON, in bytes.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The size of one piece of a body, in bytes. Two pieces fit into one transaction.
 pub const CHUNK_BYTES: usize = 500 << 10;
@@ -466,7 +465,7 @@ pub fn content_of(body: &Body, bytes: &[u8]) -> Content {
     fields.map_or_else(|content| content, Content::Fields)
 }
 
-/// The body that a record refers to.
+/// Reads a record's reference to its separately stored fields.
 pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body, Content> {
     let digest = text(map, "body")?;
     let digits = digest.strip_prefix("sha256:").unwrap_or_default();
@@ -482,18 +481,18 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
     }
 }
 
-/// The field name under which the ciphertext of all sealed fields is stored. No kind has such a
-/// field.
+/// The field name under which the ciphertext of all sealed fields is stored. The name cannot
+/// collide with a real field of any resource kind.
 pub const SEALED: &str = "(sealed)";
-/// The maximum number of hosts that can decrypt one export. It is the same limit as for hosts in
-/// `to`.
+/// The maximum number of hosts that can decrypt one export. An export's list of recipients has the
+/// same limit.
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
 /// The maximum length of one host's entry in [`Seal::keys`], in bytes.
 const KEY_BYTES_MAX: usize = 256;
 
-/// The names of sealed fields and the hosts that can decrypt them.
+/// Says which fields of an export are encrypted, and for which hosts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seal {
@@ -508,7 +507,7 @@ pub struct Seal {
 pub struct Sealed {
     /// The fields that every host can read.
     pub open: Fields,
-    /// The names of the sealed fields and the hosts that can decrypt them.
+    /// Says which fields are encrypted, and for which hosts.
     pub seal: Seal,
     /// The sealed fields, encrypted.
     pub bytes: String,
@@ -526,7 +525,8 @@ impl Seal {
         names.join(", ")
     }
 
-    /// Checks that the seal lists at least one field and one host, and stays within the limits.
+    /// Checks that the numbers of encrypted fields and of hosts are within the limits. Each host
+    /// that can decrypt must also be a recipient of the export.
     fn check(&self, to: &HostSelector) -> Result<(), Content> {
         let bounds = (1..=FIELDS_MAX).contains(&self.fields.len())
             && (1..=HOSTS_MAX).contains(&self.keys.len())
@@ -565,8 +565,8 @@ impl Sealed {
     }
 }
 
-/// Reads the record's `seal`: the names of its encrypted fields and their recipients. `to` selects
-/// the hosts that may collect the record.
+/// Reads the record's entry `seal`, which says which fields are encrypted, and for which hosts.
+/// Each of these hosts must be among the export's recipients, given by the parameter `to`.
 pub(crate) fn named_seal(
     map: &mut serde_json::Map<String, Json>,
     to: &HostSelector,
@@ -586,11 +586,11 @@ pub fn sealed_to(hosts: usize) -> String {
     }
 }
 
-/// The maximum number of patterns that select collecting hosts. Each collecting host compiles all
-/// of them.
+/// The maximum number of patterns in an export's list of recipients. Every host that reads the
+/// export compiles all of these patterns.
 const PATTERNS_MAX: usize = 64;
 
-/// The stored form of the selector for the hosts that may collect a record.
+/// Says which hosts may collect an export. This is the stored form of a [`HostSelector`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub(crate) enum To {
@@ -693,7 +693,7 @@ fn patterns(label: &Label) -> usize {
 
 pub(crate) type Terms = (BTreeMap<String, String>, HostSelector);
 
-/// Reads a record's labels, and which hosts may collect the record.
+/// Reads the export's labels and recipients from a record.
 pub(crate) fn terms(map: &mut serde_json::Map<String, Json>) -> Result<Terms, Content> {
     let mut part =
         |key: &str| map.remove(key).ok_or_else(|| broken(format!("the record has no `{key}`")));
