@@ -8,7 +8,7 @@ use std::sync::Arc;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use thiserror::Error;
 
-/// Characters that are not encoded in a key segment, besides letters and digits.
+/// The percent-encoding for a key segment. Letters, digits and `._~:-` stay as they are.
 const SEGMENT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'~').remove(b':').remove(b'-');
 

@@ -1,7 +1,7 @@
 //! Replaces individual resources of a graph without compiling the whole graph again.
 //!
-//! The functions return `None` if other resources may be affected. This happens if a resource is
-//! added or removed, if its path changes, or if its `recv` changes.
+//! The functions return `None` if a change may affect other resources. Such changes are an added or
+//! removed resource, a different path, and a different `recv`.
 
 use std::sync::Arc;
 
@@ -9,16 +9,16 @@ use super::compile::{collected_vertex, local_vertex};
 use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
 use crate::kind;
 
-/// Returns `old` with new fields for the local resources in `specs`. Returns `None` if other
-/// resources may be affected. This happens if a resource in `specs` is not in the graph, or if its
-/// path or its `recv` has changed.
+/// Returns `old` with updated field values for the local resources in `specs`. Returns `None` if
+/// the update may affect other resources. Such updates are a new resource, a different path, and a
+/// different `recv`.
 pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
     replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))
 }
 
-/// Returns `old` with new fields for the collected resources. `collected` must list all collected
-/// resources, changed or not. Returns `None` if other resources may be affected.
+/// Returns `old` with updated field values for the collected resources. `collected` must list all
+/// collected resources, changed or not. Returns `None` if other resources may be affected.
 pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<Graph>> {
     let same = |one: &Collected| {
         old.vertices.get(&one.id).is_some_and(|before| {

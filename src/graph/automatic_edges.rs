@@ -46,7 +46,7 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
     left_out
 }
 
-/// A resource that takes part in automatic edges.
+/// A resource that manages a path and can therefore get automatic edges.
 struct Managed<'a> {
     id: &'a ResourceId,
     path: PathBuf,
@@ -55,10 +55,9 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether `other` may get an automatic edge from this directory, and so wait for it. A
-    /// collected directory delays only resources that were collected from the same host. Without
-    /// this restriction, one host's failing directory could block local resources and the exports
-    /// of all other hosts.
+    /// Whether an automatic edge may make `other` wait for this directory. A collected directory
+    /// delays only resources that were collected from the same host. Without this restriction, one
+    /// host's failing directory could block local resources and the exports of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,
@@ -103,17 +102,20 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
     managed.iter().enumerate().filter_map(ends).collect()
 }
 
-/// Sets of resources that would wait for each other if all automatic edges were added. Each cycle
-/// lies within one set, so only edges within a set are checked for cycles. Checking every edge
-/// would take quadratic time if many files depend on a long chain of resources.
+/// The strongly connected components of the graph, computed as if all automatic edges were already
+/// added. The map gives the number of each resource's component.
+///
+/// An edge can close a cycle only if both ends are in the same component. So only those edges need
+/// the slow search for a cycle. Searching for every edge would take quadratic time if many files
+/// depend on a long chain of resources.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);
 
 impl<'a> Tangles<'a> {
     fn of(graph: &'a Graph, wanted: impl Iterator<Item = Ends<'a>>) -> Self {
-        // Without declared edges there is no cycle, since automatic edges always lead from a
-        // directory to its content.
+        // Automatic edges alone cannot form a cycle, because each goes from a directory to a path
+        // below it. So there is nothing to do if the graph has no other edges.
         if graph.edges.is_empty() {
             return Tangles(BTreeMap::new());
         }
@@ -135,7 +137,7 @@ impl<'a> Tangles<'a> {
         )
     }
 
-    /// Whether both resources are in the same set.
+    /// Whether both resources are in the same strongly connected component.
     fn share(&self, one: &ResourceId, other: &ResourceId) -> bool {
         self.0.get(one).is_some_and(|number| self.0.get(other) == Some(number))
     }

@@ -14,12 +14,13 @@ use crate::ident::ResourceId;
 use crate::kind::{self, FieldError, Kind, Resource};
 use crate::spec::ReceiveSpec;
 
-/// A graph, and messages about omitted parts.
+/// A compiled graph, with messages about the resources and edges that the compiler left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compiled {
     /// The graph, ready for the engine.
     pub graph: Graph,
-    /// Omitted resources from other hosts, with the reasons; for the status and the log.
+    /// One message for each collected resource that was left out, with the reason. These messages
+    /// appear in the status and in the log.
     pub messages: Vec<String>,
     /// Omitted automatic edges, with the reasons; for the debug log.
     pub notes: Vec<String>,
@@ -80,8 +81,8 @@ pub(super) fn local_vertex(
     })
 }
 
-/// Returns the resource without any state from earlier runs. If the resource is unchanged since the
-/// previous graph, [`Graph::keep`] restores that state.
+/// Returns the resource without any state from earlier runs, so that a changed resource starts
+/// clean. For an unchanged resource, [`Graph::keep`] later takes the old vertex with its state.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
@@ -114,8 +115,8 @@ fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<
     Ok(())
 }
 
-/// Builds the vertex for a collected resource. If the resource's kind is unknown, the error is an
-/// empty list.
+/// Builds the vertex for a collected resource. The error lists the invalid fields. That list is
+/// empty if the resource's kind is unknown.
 pub(super) fn collected_vertex(
     kinds: &[&Kind],
     one: &Collected,
@@ -149,7 +150,8 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 
 /// The declared edges whose ends are both in the graph. A resource that is not collected yet has no
 /// edges yet. Edges with the same ends are merged into one edge. The merged edge takes its name
-/// from the first edge that has a name. It notifies if any of the original edges notifies.
+/// from the first edge that has a name. Its flag `notify` is set if any of the original edges has
+/// that flag.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

@@ -22,8 +22,9 @@ impl ResourceSpec {
         for field in relative_inputs(kind, &self.fields) {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
-                // A warning is enough: this host does not apply the export, and a collect rule may
-                // replace the field.
+                // The export contains a relative path, which other hosts may be unable to use. Only
+                // warn about this if the resource is merely exported (`@@`). This host never reads
+                // the path, and a collect rule can still replace it.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);
@@ -60,7 +61,7 @@ impl ResourceSpec {
         found
     }
 
-    /// Whether this field is exported with its value unchanged.
+    /// Whether the export includes this field with the value that the resource declares.
     fn publishes(&self, field: &str) -> bool {
         self.export.as_ref().is_some_and(|export| {
             let terms = &export.terms;
@@ -71,16 +72,18 @@ impl ResourceSpec {
 }
 
 /// A placeholder directory that makes relative paths absolute during validation. No resource
-/// manages a path in this directory, so the placeholder paths cause no false conflicts.
+/// manages a path in this directory, so a placeholder path never collides with a real one.
 pub(super) const SOMEWHERE: &str = "/.../";
 
-/// Returns the fields with each relative path placed below [`SOMEWHERE`], so that the resource can
-/// be validated early. Returns `None` if no path is relative.
+/// Prefixes each relative input path with [`SOMEWHERE`], and returns the resulting fields.
+/// Validation needs absolute paths, but runs before the real ones are known. Returns `None` if no
+/// path is relative.
 pub(super) fn provisional(kind: &Kind, fields: &Fields) -> Option<Fields> {
     let relative = relative_inputs(kind, fields);
     let mut checked = (!relative.is_empty()).then(|| fields.clone())?;
     for field in relative {
-        // Ignore `../` here. `locate` later reports paths that leave the graph file's directory.
+        // Ignore `../` here. If a path is outside the graph file's directory, the method `locate`
+        // reports that later.
         let absolute = |path: &str| Ok(SOMEWHERE.to_owned() + &path.replace("../", ""));
         if let Some(Ok(value)) = fields.get(field).map(|value| replaced(value, &absolute)) {
             checked.insert(field, value);
@@ -126,7 +129,7 @@ fn inside(path: &str) -> Result<String, String> {
 mod tests {
     use crate::yaml;
 
-    /// The resolved paths of a program, or its mistakes.
+    /// Parses a graph file with these resources. Returns the resolved input paths, or the mistakes.
     fn located(resources: &str) -> Result<Vec<String>, Vec<String>> {
         let text = format!("graph: g\nresources:\n{resources}");
         let (program, found) = yaml::parse(&text);

@@ -101,8 +101,8 @@ impl Origin {
     }
 }
 
-/// The attributes of an edge. When two graphs are compared, an edge with equal attributes counts as
-/// unchanged.
+/// The attributes of an edge. An edge counts as unchanged if it has the same attributes in the old
+/// and the new graph.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edge {
     /// Whether a change of the first resource refreshes the second.
@@ -123,8 +123,8 @@ pub enum EdgeOrigin {
 }
 
 impl Graph {
-    /// Reuses the vertices of `old` that have not changed, so that their resources remember earlier
-    /// runs. Afterwards, equal vertices of both graphs are the same `Arc`.
+    /// Takes over each unchanged vertex from the previous graph, so that its resource keeps the
+    /// state from earlier runs. Afterwards, equal vertices of both graphs are the same `Arc`.
     pub fn keep(&mut self, old: &Graph) {
         for (id, vertex) in &mut self.vertices {
             if let Some(before) = old.vertices.get(id).filter(|before| *before == vertex) {

@@ -23,7 +23,7 @@ use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec};
 pub struct Built(Option<(Fields, Arc<dyn Resource>)>);
 
 impl Built {
-    /// Stores the resource that a kind built from these fields.
+    /// Caches a resource together with the fields that it was built from.
     pub fn new(fields: &Fields, resource: Arc<dyn Resource>) -> Self {
         Built(Some((fields.clone(), resource)))
     }
@@ -92,9 +92,11 @@ impl ResourceSpec {
         found.map_or(self.span, |(_, span)| *span)
     }
 
-    /// Builds the resource and caches the result. Returns all mistakes in the fields. An unknown
-    /// kind does not count as a mistake here. A resource with `hosts` is not cached. If it were, an
-    /// agent whose graph file describes many hosts would keep the resources of all these hosts in
+    /// Builds the resource, and returns all mistakes in its fields. Does nothing if the kind is
+    /// unknown; `built_with` reports that error.
+    ///
+    /// The built resource is cached, unless it is restricted to certain hosts. One graph file can
+    /// describe many hosts, and each agent would otherwise keep the resources of all of them in
     /// memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
@@ -174,7 +176,7 @@ pub struct EdgeSpec {
     pub name: Option<String>,
     /// The resource that runs first.
     pub from: ResourceId,
-    /// The resource that runs after `from` has succeeded.
+    /// The resource that runs after the first one has succeeded.
     pub to: ResourceId,
     /// A change in `from` refreshes `to`.
     pub notify: bool,
@@ -217,7 +219,7 @@ impl Program {
         Cow::Owned(program)
     }
 
-    /// Finds a name in a `hosts` list that would match this host if case were ignored.
+    /// Searches the `hosts` lists for a name that differs from this host's name only in case.
     pub fn name_in_other_case(&self, host: &ThisHost) -> Option<&str> {
         let rules = self.collect.iter().filter_map(|one| match one {
             CollectRule::Full(rule) => rule.hosts.as_ref(),
@@ -235,7 +237,8 @@ impl Program {
     }
 }
 
-/// A collected resource. Its collect rule has already rewritten it and checked it against `allow`.
+/// A resource that was collected from an export. The rule has already rewritten the fields and
+/// checked them against its `allow` list.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collected {
     /// The resource's kind, and its name on this host.
@@ -250,8 +253,8 @@ pub struct Collected {
     pub rule: Option<Arc<str>>,
     /// The directory that the resource is confined to, if any. The path is normalised and absolute.
     pub within: Option<Arc<Path>>,
-    /// Whether the export was withdrawn. If so, `fields` describes how to remove the resource, and
-    /// is applied once.
+    /// Whether the export was withdrawn. If so, this resource undoes the original one, for example
+    /// with `state: absent`. The agent applies it once.
     pub gone: bool,
     /// The built resource.
     pub built: Built,

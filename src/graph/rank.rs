@@ -2,9 +2,11 @@
 //!
 //! This module does not report cycles; [`super::declared_cycles`] does.
 
-/// Returns the rank of each of the `n` vertices. The rank is the length of the longest path that
-/// starts at a vertex without predecessors and ends at the ranked vertex. Each edge is a pair
-/// `(from, to)`. For a vertex in a cycle, only the paths that lead into the cycle count.
+/// Returns the rank of each of the `n` vertices. A vertex without predecessors has rank 0. Any
+/// other vertex ranks one above its highest predecessor. Each edge is a pair `(from, to)`.
+///
+/// The function also terminates if there is a cycle. The ranks in and after the cycle are then
+/// unreliable.
 pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<usize> {
     let (mut first, mut waits_for) = (vec![0; n + 1], vec![0_usize; n]);
     for (from, to) in edges.clone() {
@@ -14,7 +16,7 @@ pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> V
     for at in 0..n {
         first[at + 1] += first[at];
     }
-    // The successors of the vertex `at` are in `after`, from `first[at]` to `first[at + 1]`.
+    // Vertex `v` has the successors `after[first[v]..first[v + 1]]`.
     let (mut next, mut after) = (first.clone(), vec![0; first[n]]);
     for (from, to) in edges {
         after[next[from]] = to;

@@ -274,7 +274,7 @@ fn equal_vertex_keeps_its_resource() {
     assert_eq!(new, before);
 }
 
-/// Edges among few names, so that cycles are common.
+/// Generates random edges. There are only nine vertices, so that cycles are common.
 fn edges() -> impl Strategy<Value = Vec<(usize, usize)>> {
     prop::collection::vec((0usize..9, 0usize..9), 0..16)
 }
@@ -357,8 +357,9 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // The command runs only at a refresh. Until then, the resource sends the fallback value from
-    // its `send_stdout` field.
+    // The command has `refreshonly`, so the next run skips it. If the command has never run, the
+    // resource outputs the value of `send_stdout` as a substitute. That output shows that there is
+    // no state from an earlier run.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

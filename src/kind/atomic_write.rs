@@ -82,8 +82,9 @@ pub(super) fn replace_if<'a>(
         let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
         match &old {
             Some(old) => carry(old, &file)?,
-            // The mode must not depend on the agent's umask. The default ACL of the directory still
-            // applies.
+            // If the umask determined the new file's mode, set the requested mode instead. If the
+            // mode differs from what the umask gives, it comes from the directory's default ACL.
+            // Leave that mode alone.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }
@@ -138,7 +139,7 @@ pub(super) fn reason(error: &io::Error) -> String {
     }
 }
 
-/// Compares written data with a file, without keeping either in memory.
+/// A writer that compares its input with a file, without keeping either in memory.
 pub(super) struct Comparison {
     old: File,
     same: bool,
@@ -175,8 +176,8 @@ impl Write for Comparison {
     }
 }
 
-/// Writes the file at `path` with `fill`, unless it already has this content. `fill` may be called
-/// twice and must write the same data both times. A newly created file is readable only by its
+/// Updates a file if its content differs from the output of the callback `fill`. The callback may
+/// run twice and must write the same data both times. A newly created file is readable only by its
 /// owner, because the content may come from a secret file.
 pub(super) fn converge<'a>(
     at: impl Into<ConfinedPath<'a>>,

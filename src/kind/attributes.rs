@@ -41,7 +41,8 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
     if !old.metadata()?.is_file() {
         return Ok(());
     }
-    // The entry in `/proc` refers to exactly the opened inode, regardless of the open mode.
+    // Calls such as `fgetxattr` fail on an `O_PATH` handle. So use the handle's path in `/proc`,
+    // which refers to exactly the opened inode.
     let [old, inode] = [old, new].map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
     let (theirs, ours) = (names(&old)?, names(&inode)?);
     // The new file may have inherited an ACL from its directory. Remove that ACL if the old file

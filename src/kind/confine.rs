@@ -61,8 +61,8 @@ impl ConfinedPath<'_> {
         }
         match directory.strip_prefix(within) {
             Ok(rest) => beneath(directory::directory(within)?, within, rest),
-            // A parent of `within` needs no confinement, because this host chose that part of the
-            // path.
+            // The directory lies above the confinement directory. The exporting host has no
+            // influence on such a path, so open it without confinement.
             Err(_) if within.starts_with(directory) => directory::directory(directory),
             Err(_) => Err(outside(within, None)),
         }
@@ -101,7 +101,7 @@ fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
 }
 
 /// Opens the parts of the path one by one. Follows a link only if its target is inside `within` and
-/// no other user could have created the link.
+/// the link is trusted. The module [`directory`] defines which links are trusted.
 fn walk(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let mut passed: Vec<(OsString, OwnedFd)> = Vec::new();
     let mut todo = parts(rest);

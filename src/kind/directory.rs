@@ -1,9 +1,9 @@
 //! Opens the directory of a file once. All later operations on the file use that directory handle.
 //!
-//! A symbolic link in the path is followed only if no other user can have created it. A link is
-//! trusted if it belongs to root or to the agent's user. A link is also trusted if its directory
-//! belongs to one of these two users and is writable by nobody else. Without this check, the owner
-//! of a directory in the path could redirect the agent to any place.
+//! A symbolic link in the path is followed only if it is trusted. A link is trusted if it belongs
+//! to root or to the agent's user. A link is also trusted if its directory belongs to one of these
+//! two users and is writable by nobody else. Without this check, the owner of a directory in the
+//! path could redirect the agent to any place.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -60,8 +60,8 @@ pub(super) fn passage() -> OFlag {
     OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
 
-/// Flags to read a file. The open call does not block even if another program has just replaced the
-/// file with a named pipe.
+/// The flags for reading a file. With them, `open` does not block even if another program has just
+/// replaced the file with a named pipe.
 pub(super) fn reading() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC
 }
@@ -75,20 +75,21 @@ pub(super) struct OpenDirectory<'a> {
 }
 
 /// Caches the most recently opened directory, so that later resource runs can reuse it. Clones
-/// share the cache. A resource with dependencies opens its directory again, because a dependency
-/// may have replaced the directory.
+/// share the cache. A resource with dependencies does not reuse a cached directory, because a
+/// dependency may have replaced that directory.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 
-/// The directory that a thread keeps open, and the per-directory locks ("turns") that all threads
-/// share.
+/// The state that a worker thread needs to work in a directory. The field `kept` caches the open
+/// directory. The field `turns` holds the directory locks, which all threads share.
 #[derive(Debug)]
 struct ThreadState {
     kept: Mutex<Option<Kept>>,
     turns: DirectoryTurns,
 }
 
-/// A cached open directory, its path, and the directory that the path must not leave.
+/// A directory that stays open between runs. It is reused only for the same path and the same
+/// confinement (the field `within`).
 #[derive(Debug)]
 struct Kept {
     path: PathBuf,
@@ -101,16 +102,19 @@ struct Kept {
 #[derive(Debug)]
 enum Asked {
     Not,
-    /// This thread's lock on the directory, held while the directory is cached. `None` if the wait
-    /// for the lock timed out.
+    /// The thread has requested the lock, and holds it for as long as it keeps the directory open.
+    /// The guard is `None` if waiting for the lock timed out.
     Given {
         _ours: Option<Ours>,
     },
 }
 
 impl OpenDirectories {
-    /// Creates a cache for the last opened directory. Among threads that share `turns`, only one at
-    /// a time modifies a given directory. `OpenDirectories::default()` neither caches nor waits.
+    /// Creates an empty cache for one thread. The parameter `turns` holds one lock for each
+    /// directory, shared by all threads. A thread takes the lock before it modifies the cached
+    /// directory.
+    ///
+    /// Use `OpenDirectories::default()` to work without a cache and without locks.
     pub fn keeping(turns: &DirectoryTurns) -> Self {
         OpenDirectories(Some(Arc::new(ThreadState {
             kept: Mutex::default(),
@@ -118,8 +122,8 @@ impl OpenDirectories {
         })))
     }
 
-    /// Waits for the lock on the cached directory. The thread keeps the lock while the directory is
-    /// cached, so later runs in the same directory need not wait again.
+    /// Waits for the lock on the cached directory. The calling thread keeps the lock while the
+    /// directory is cached. So the next resources in the same directory need not wait again.
     pub(super) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()
@@ -144,7 +148,7 @@ impl ThreadState {
 }
 
 impl<'a> OpenDirectory<'a> {
-    /// Opens the directory of an absolute path. The root directory is its own parent.
+    /// Opens the parent directory of an absolute path. The root directory is its own parent.
     pub(super) fn to(at: impl Into<ConfinedPath<'a>>) -> io::Result<Self> {
         let at = at.into();
         let (parent, name) = split(at.path);
@@ -194,7 +198,7 @@ impl<'a> OpenDirectory<'a> {
 }
 
 /// Splits an absolute path into its directory and its last part. The root directory is its own
-/// parent. Most paths are normalized, so they can simply be split at the last slash.
+/// parent. The usual case takes a fast path that splits at the last slash.
 fn split(path: &Path) -> (&Path, &Path) {
     let bytes = path.as_os_str().as_bytes();
     if let Some(slash) = bytes.iter().rposition(|byte| *byte == b'/') {
@@ -213,8 +217,8 @@ pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
 
-/// Opens a file for reading. A symbolic link is followed only if no other user can have created it.
-/// This also applies to the last part of the path.
+/// Opens a file for reading. Follows only trusted symbolic links (see [`counts`]), even if the link
+/// is the last part of the path.
 pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
@@ -304,7 +308,8 @@ pub(super) fn link_at(
     Ok(Some(target))
 }
 
-/// Whether this link can be trusted: only root or the agent's user can have created it.
+/// Whether a symbolic link can be trusted. The link must belong to root or to the agent's user.
+/// Alternatively, its directory must belong to one of them and be writable only by the owner.
 fn counts(link: &FileStat, directory: &FileStat, us: u32) -> bool {
     let ours = |owner: u32| owner == 0 || owner == us;
     ours(link.st_uid) || (ours(directory.st_uid) && directory.st_mode & OTHERS_WRITE == 0)
@@ -382,7 +387,8 @@ impl<'a> Temporary<'a> {
         // secret.
         io::copy(&mut new, &mut old)?;
         old.set_len(wanted.len())?;
-        // The old content was overwritten in place, so wait until the new content is on the disk.
+        // Unlike a rename, an overwrite is not atomic: a crash could leave a mix of old and new
+        // content. So wait until the new content is on the disk.
         old.sync_all()
     }
 }
@@ -415,8 +421,8 @@ pub(super) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
     openat(dir, ".", flags, mode).map(File::from).ok()
 }
 
-/// Resolves the symbolic links in a path one by one, and returns the resulting path after each
-/// step. A caller that watches `path` must also watch all returned paths.
+/// Resolves the symbolic links in a path one by one. The result has one path for each resolved
+/// link. A caller that watches `path` must also watch all returned paths.
 pub(crate) fn led_to(path: &Path) -> Vec<PathBuf> {
     let (mut all, mut path) = (Vec::new(), path.to_path_buf());
     while all.len() < LINKS_MAX {

@@ -1,9 +1,9 @@
 //! Lets only one thread at a time modify a directory.
 //!
-//! The kernel has its own lock for each directory. But threads spin while they wait for that lock,
-//! and spinning wastes processor time. This module adds a lock with a timeout. If the wait times
-//! out, the thread continues without that lock. So one hanging thread cannot block all other
-//! threads.
+//! The kernel already serializes changes to a directory. But threads spin while they wait in the
+//! kernel, which wastes processor time. With the lock in this module, they sleep instead. The lock
+//! is only an optimization: after a timeout, a thread continues without it. So one hanging thread
+//! cannot block all other threads.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// fraction of this time.
 const PATIENCE: Duration = Duration::from_millis(10);
 
-/// One lock ("turn") for each directory that is in use. Clones share the locks.
+/// One lock for each directory that is in use. Clones share the locks.
 #[derive(Clone, Debug, Default)]
 pub struct DirectoryTurns(Arc<Mutex<HashMap<PathBuf, Weak<DirectoryTurn>>>>);
 
@@ -85,8 +85,8 @@ mod tests {
                     scope.spawn(|| {
                         let mut most = 0;
                         for _ in 0..500 {
-                            // The wait can time out on a busy machine. The thread then does not
-                            // hold the lock, so skip the check.
+                            // On a busy machine, waiting can time out. Skip the check in that case,
+                            // because the thread does not hold the lock.
                             let Some(_ours) = turns.wait(Path::new("/d")) else { continue };
                             most = most.max(1 + inside.fetch_add(1, Ordering::SeqCst));
                             inside.fetch_sub(1, Ordering::SeqCst);

@@ -34,7 +34,8 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// Fills in a record's fields from its body, if this host needs the body and has fetched it.
+    /// Completes a record whose fields are too large for it and are stored separately (in a body).
+    /// The fields are filled in only if this host needs them and has already fetched them.
     pub(super) fn read(&self, mut known: StoredRecord) -> StoredRecord {
         let Some(body) = &known.body else { return known };
         let wanted = self.wanting.as_ref().is_some_and(|wanting| (wanting.0)(&known.export));
@@ -58,7 +59,8 @@ impl Bodies {
         self.fetched.insert(digest.to_owned(), content);
     }
 
-    /// Drops all bodies except those in `named`.
+    /// Drops the fetched fields that no record uses any more. The parameter `named` gives the
+    /// digests that are still in use.
     pub(super) fn forget<'a>(&mut self, named: impl Iterator<Item = &'a str>) {
         if self.fetched.is_empty() {
             return;

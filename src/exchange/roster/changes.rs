@@ -20,7 +20,7 @@ pub(super) enum ListChanges {
 }
 
 impl ListChanges {
-    /// Marks this address as out of date, because its live export has changed or disappeared.
+    /// Notes that the export at this store address has appeared, changed or disappeared.
     pub(super) fn note(&mut self, address: Address) {
         let ListChanges::At(addresses) = self else { return };
         addresses.insert(address);

@@ -24,7 +24,8 @@ pub(super) struct StoredRecord {
     pub(super) body: Option<Body>,
     /// The names of the sealed (encrypted) fields, and the hosts that can decrypt these fields.
     pub(super) seal: Option<Seal>,
-    /// Whether the collecting host needs the fields and has not fetched them yet.
+    /// Whether the export's fields are stored separately, and this host needs them but has not
+    /// fetched them yet.
     pub(super) waits: bool,
 }
 
@@ -40,8 +41,7 @@ impl StoredRecord {
 struct Total {
     sum: Sum,
     count: usize,
-    /// The number of records that this agent cannot read. Their checksums are missing from the
-    /// total.
+    /// The number of records that this agent cannot read. The field `sum` does not include them.
     unreadable: usize,
 }
 
@@ -50,32 +50,33 @@ pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
     /// The records whose fields are stored separately, in a body.
     pub(super) apart: BTreeSet<Address>,
-    /// The number of records whose body still has to be fetched.
+    /// The number of records whose separately stored fields still have to be fetched.
     waiting: usize,
     totals: BTreeMap<String, Total>,
     /// The number of records for each generation (version number of the host's export set).
     generations: BTreeMap<u64, usize>,
-    /// The addresses of the records that may have changed since `settled` was last updated.
+    /// The addresses at which the fields `records` and `settled` may differ.
     dirty: BTreeSet<Address>,
-    /// The host's last export set that arrived completely.
+    /// The version of the host's exports that is in use: the last one that arrived completely.
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
     /// The lease for each export lifetime. A lifetime is the number of seconds for which exports
     /// stay live after the host has stopped.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
-    /// Whether an operator has written a record about the exporting host.
+    /// Whether the store has operator settings for this host, such as labels (the key `h/HOST`).
     pub(super) informed: bool,
     pub(super) decommissioned: bool,
-    /// Whether the host's records are accepted even if they are incomplete. The flag is cleared
-    /// when a record changes.
+    /// If true, the records that have arrived so far count as complete, without a check. The flag
+    /// is cleared when a record changes.
     pub(super) accepted: bool,
-    /// Whether the host's records match the checksums in its publisher record, in all topics that
-    /// this agent watches.
+    /// Whether the host's latest exports have arrived completely. See [`Self::is_complete`].
     pub(super) whole: bool,
-    /// The facts from which the host's live exports were last computed.
+    /// The state of the host at the last update, such as whether it was online. This state decides
+    /// which exports have expired.
     shown: Shown,
-    /// The exporting host's current contribution to the checksum in [`Summary`].
+    /// The last result of [`Self::said`] that was added to [`Summary`]. It is subtracted again when
+    /// the host changes.
     pub(super) counted: Option<Sum>,
 }
 
@@ -136,14 +137,15 @@ impl Host {
         }
     }
 
-    /// Filters the host's last complete set: only the exports of these topics remain.
+    /// Stops using the host's exports, except for the given topics. A topic is a pair of channel
+    /// and kind.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));
     }
 
-    /// Accepts the records if they form a complete set. Returns the addresses that may have
-    /// changed.
+    /// Switches to the host's latest exports, if they have arrived completely. Returns the
+    /// addresses of all exports that may have appeared, changed or expired.
     pub(super) fn settle(&mut self, followed: Option<&BTreeSet<ExportTopic>>) -> BTreeSet<Address> {
         let mut affected = BTreeSet::new();
         self.whole = self.is_complete(followed);
@@ -168,8 +170,9 @@ impl Host {
         affected
     }
 
-    /// Whether the records match the checksums in the publisher record, in all topics that this
-    /// agent watches.
+    /// Whether the host's latest exports have arrived completely. The host publishes a checksum of
+    /// its exports for each topic (channel and kind). The received exports must match these
+    /// checksums. Topics that this agent does not watch are skipped.
     fn is_complete(&self, followed: Option<&BTreeSet<ExportTopic>>) -> bool {
         if self.accepted {
             return true;
@@ -208,8 +211,8 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// The exporting host's contribution to the checksum over all hosts. `None` without a publisher
-    /// record.
+    /// A checksum that identifies the version and state of this host's exports. [`Summary`] adds up
+    /// these checksums for all hosts. `None` if the host has published no summary of its exports.
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
         let live = self.session_is_live() && !self.decommissioned;
@@ -234,7 +237,7 @@ impl Host {
         (lives && !self.shown.gone).then_some(&known.export)
     }
 
-    /// The digests of the bodies that the exporting host's records refer to.
+    /// The digests of all large fields that this host's exports store separately (see [`Body`]).
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
         let known = self.apart.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))
@@ -272,7 +275,8 @@ pub(super) struct Summary {
     pub(super) present: Arc<Vec<HostName>>,
     /// The hosts whose records do not match their checksums.
     pub(super) open: BTreeSet<HostName>,
-    /// The hosts that have a record whose fields are stored separately, in a body.
+    /// The hosts with at least one large export. The fields of such an export are stored outside
+    /// its record.
     pub(super) apart: BTreeSet<HostName>,
     /// The checksum over the exports of all hosts.
     pub(super) said: Sum,

@@ -1,5 +1,6 @@
-//! Finds out which exports a host's rules may select. The host watches only those exports. If a
-//! rule's condition depends on large fields, the host fetches these fields.
+//! Finds out which exports a host's rules may select. The host watches only those exports. Fields
+//! that are too large for an export's record are stored separately. The host fetches them only if a
+//! rule may need them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +47,8 @@ impl Interest {
         slots
     }
 
-    /// Returns a function that checks whether a rule might select an export. The check runs before
-    /// the export's fields are fetched.
+    /// Returns a function that decides whether an export's fields are worth fetching. The function
+    /// cannot see the fields yet, so it returns true whenever a rule could still match.
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Legacy { .. } => None,

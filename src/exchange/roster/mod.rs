@@ -1,9 +1,10 @@
 //! The roster turns changes of the store into the list of live exports. The cost of an update
 //! depends on the size of the change, not on the number of exports.
 //!
-//! All exports of a host are replaced at once. The host's publisher record holds a checksum for
-//! each topic (channel and kind). The previous exports stay in use until the new records match
-//! these checksums in all watched topics.
+//! All exports of a host are replaced at once, although they arrive as separate records. To this
+//! end, the host also writes a summary, the publisher record. The summary has a checksum for each
+//! topic (channel and kind). The roster compares the checksums of the topics that it watches. Until
+//! they all match, the previous exports stay in use.
 //!
 //! An export with the lifetime `session` stays live until the session of the publishing agent ends.
 //! The host's presence record names the current session.
@@ -48,7 +49,7 @@ pub struct Roster {
     hosts: BTreeMap<HostName, Host>,
     touched: BTreeSet<HostName>,
     live: BTreeMap<Address, Arc<Export>>,
-    /// The changes since [`Roster::catch_up`] last updated a list.
+    /// The changes that [`Roster::catch_up`] has not yet applied to the caller's list of exports.
     behind: ListChanges,
     summary: Summary,
     bodies: Bodies,
@@ -75,8 +76,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Applies changes in this order. Pass all changes of one store revision in the same call.
-    /// Returns whether the live exports have changed.
+    /// Applies the changes one after another. Pass all changes of one store revision in the same
+    /// call. Returns whether the live exports have changed.
     pub fn apply(&mut self, changes: Vec<Change>) -> bool {
         for change in changes {
             match change {
@@ -87,8 +88,9 @@ impl Roster {
         self.settle()
     }
 
-    /// Tracks only these topics (channel and kind) from now on. Drops the records of all other
-    /// topics, and no longer waits for them. Returns whether the live exports have changed.
+    /// Tracks only these topics (channel and kind) from now on. The records of other topics are
+    /// dropped. A host's exports then count as complete without those records. Returns whether the
+    /// live exports have changed.
     pub fn follow(&mut self, slots: BTreeSet<ExportTopic>) -> bool {
         for (name, host) in &mut self.hosts {
             let gone = |address: &&Address| !slots.contains(&address.slot());
@@ -139,8 +141,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Sets which bodies this host needs. A body holds an export's fields, stored separately from
-    /// its record. Returns whether the live exports have changed.
+    /// Sets which bodies this host needs. A body holds the fields of an export that is too large
+    /// for a single record. Returns whether the live exports have changed.
     pub fn want(&mut self, wanting: Wanting) -> bool {
         self.bodies.wanting = Some(wanting);
         let apart: Vec<Address> = self.apart().map(|(address, _)| address).collect();
@@ -156,7 +158,8 @@ impl Roster {
         self.settle()
     }
 
-    /// The bodies that must be fetched, each with a host that has published it.
+    /// The separately stored fields (bodies) that must still be fetched, by digest. Each entry also
+    /// names a host that has published the body.
     pub fn missing(&self) -> BTreeMap<String, (HostName, Body)> {
         let waiting = self.apart().filter(|(_, known)| known.waits);
         let named = waiting.filter_map(|(address, known)| {
@@ -201,7 +204,7 @@ impl Roster {
         self.behind.catch_up(exports, &self.live);
     }
 
-    /// The data of `host` in the store: its records and its publisher record.
+    /// The data of `host` in the store: its exports, and its summary of them.
     pub fn own(&self, host: &HostName) -> StoredExports {
         let Some(known) = self.hosts.get(host) else { return StoredExports::default() };
         StoredExports {
@@ -217,7 +220,8 @@ impl Roster {
         }
     }
 
-    /// The topics in which `host` has records, according to its publisher record.
+    /// The topics in which `host` has exports, according to the summary that the host has
+    /// published.
     pub fn slots(&self, host: &HostName) -> BTreeSet<ExportTopic> {
         let known = self.hosts.get(host).and_then(|host| host.publisher.as_ref());
         let publisher = known.and_then(|(publisher, _)| publisher.as_ref());
@@ -236,9 +240,10 @@ impl Roster {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }
 
-    /// A digest of the exports of all hosts. For each host, the digest also covers whether the
-    /// exports are live and have arrived completely. Hosts that have received the same data compute
-    /// the same digest, even if they watch different topics.
+    /// A digest that hosts compare to check that they have seen the same exports. For each
+    /// exporting host, it covers three things: the version of the exports, whether that host is
+    /// online, and whether all exports have arrived. Individual exports are not hashed, so hosts
+    /// that watch different topics can still compare their digests.
     pub fn digest(&self) -> String {
         convergence::digest_of_sets(self.summary.said)
     }

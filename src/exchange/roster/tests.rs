@@ -150,8 +150,9 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // As in a real store, the generation in a publisher record never decreases, and every export
-    // set is complete in the end.
+    // Each record carries a version number (generation), here 1 to 4. Below, h1 and h2 announce the
+    // versions 1, 3 and 5 as complete, in that order. So all their records are accepted in the end,
+    // as in a real store.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -223,9 +224,9 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// The live exports of all hosts that have a publisher record. Hosts without a publisher record are
-/// left out. The export set of such a host never becomes complete, so its live exports depend on
-/// the order of the changes.
+/// The exports that the roster currently offers, except those of h10. That host never announces a
+/// complete version of its exports. The roster therefore accepts the records of h10 only at moments
+/// when none of them is readable. Those moments depend on the order of the changes.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()
@@ -268,8 +269,8 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Update the list only if the changed key has an even index. One update then covers
-            // several changes.
+            // Update the list after only about half of the changes, so that one update often has to
+            // cover several changes.
             if at % 2 == 0 {
                 roster.catch_up(&mut list);
                 prop_assert_eq!(&list, &roster.exports());

@@ -1,11 +1,13 @@
 //! Sealed fields are export fields that only certain hosts can read. The exporting host seals
-//! (encrypts) them, and the collecting hosts open (decrypt) them.
+//! (encrypts) them, and the collecting hosts open (decrypt) them. Sealing needs the public key of
+//! every recipient.
 //!
 //! Sealing always gives the same bytes for the same fields and keys. An unchanged export is
-//! therefore not written again. The encryption also authenticates the export's address and the
-//! unencrypted part of its record. So decryption fails if someone copies the ciphertext into
-//! another record, or changes the path in the record. Sealing needs the public key of every
-//! recipient.
+//! therefore not written again.
+//!
+//! The ciphertext is bound to the export's host, channel, kind and name, and to the unencrypted
+//! fields. Decryption fails if someone copies the ciphertext into another export. It also fails if
+//! someone changes an unencrypted field, such as the path of a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +28,8 @@ use crate::seal::{PrivateKey, PublicKey, SealedData};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Change, Entry, Snapshot};
 
-/// A fixed prefix for the associated data. The encryption authenticates this data.
+/// A constant that is authenticated along with every ciphertext, as part of the AEAD associated
+/// data. A ciphertext that was made for another purpose therefore fails to decrypt.
 const PURPOSE: &str = "quorate sealed fields 1";
 /// Sealed data is padded to a multiple of this many bytes, to hide the length of a password.
 const PAD: usize = 256;
@@ -72,7 +75,7 @@ impl Keys {
         self
     }
 
-    /// Applies changes of the store.
+    /// Updates the keys from changes that were read from the store.
     pub fn apply(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
@@ -92,8 +95,9 @@ impl Keys {
         }
     }
 
-    /// The public key of a host. If `since` is set, keys written before that revision are ignored,
-    /// because etcd did not authenticate their writers.
+    /// The public key of a host. The parameter `since` is the revision at which etcd authentication
+    /// began, if it is on. A key from before that revision is ignored, because any client could
+    /// have written it.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
         since.is_none_or(|since| *revision >= since).then_some(key)
@@ -109,8 +113,8 @@ pub struct Sealer<'a> {
     pub key: &'a PrivateKey,
     /// The public keys of the other hosts.
     pub keys: &'a Keys,
-    /// The store revision at which etcd began to authenticate all writers. Older public keys are
-    /// ignored.
+    /// The revision at which etcd authentication began. Entries in the field `keys` are ignored if
+    /// they were written before this revision.
     pub since: Option<i64>,
 }
 

@@ -1,5 +1,5 @@
-//! The operators' records about the hosts of a site (`h/HOST`): their labels, and whether they are
-//! decommissioned. If a record cannot be read, its host has no labels.
+//! The settings that operators give each host (`h/HOST`): its labels, and whether it is
+//! decommissioned. If a host's record cannot be read, the host has no labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub fn hosts_prefix() -> String {
     format!("{PREFIX}h/")
 }
 
-/// The key of the operators' record about a host.
+/// The key of the settings that operators have given a host, such as its labels.
 pub fn host_key(host: &HostName) -> String {
     format!("{PREFIX}h/{}", encode_segment(host.as_str()))
 }
@@ -78,7 +78,7 @@ impl HostRecord {
         *self == HostRecord::default()
     }
 
-    /// Sets and removes labels. If that fails, returns the reason.
+    /// Adds, changes or removes labels. If that fails, returns the reason.
     pub fn label(
         &mut self,
         set: &BTreeMap<String, String>,
@@ -115,8 +115,7 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster-wide settings that operators have made. Contains only what this host has read so
-/// far.
+/// The cluster-wide settings from the operators. Contains only what this host has read so far.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Site {
     /// Whether all settings were read at least once. Before that, this host neither collects nor
@@ -157,8 +156,8 @@ pub struct SiteRecords {
     policy: bool,
 }
 
-/// A copy of the site records on disk, so that the agent can start while the store is unreachable.
-/// Each record has a key, a value and a revision.
+/// A copy of the host settings and the export policy on disk. It lets the agent start while the
+/// store is unreachable. Each entry has a key, a value and a revision.
 #[derive(Serialize, Deserialize)]
 struct CachedSite {
     v: u64,
@@ -173,8 +172,8 @@ impl SiteRecords {
             return None;
         }
         let entry = |entry: &Entry| {
-            // The lossy conversion is safe: a value that is not UTF-8 is an invalid record, and
-            // stays invalid.
+            // The copy is JSON, so bytes that are not UTF-8 are replaced. Values that quorate has
+            // written are always UTF-8.
             let value = String::from_utf8_lossy(&entry.value).into_owned();
             (entry.key.clone(), value, entry.revision)
         };

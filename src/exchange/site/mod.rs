@@ -1,4 +1,4 @@
-//! The cluster-wide settings that operators make: labels of hosts, and the export policy.
+//! The cluster-wide settings that operators control: labels of hosts, and the export policy.
 
 pub mod hosts;
 pub mod policy;

@@ -1,6 +1,6 @@
-//! The cluster-wide export policy, which decides what each host may export. Exporting and
-//! collecting hosts both check it. As long as the policy is unreadable, hosts keep the exports that
-//! they have collected, but collect no new ones.
+//! The cluster-wide export policy, which decides what each host may export. A host checks the
+//! policy both when it exports and when it collects. As long as the policy is unreadable, hosts
+//! keep the exports that they have collected, but collect no new ones.
 
 use std::collections::BTreeMap;
 
@@ -113,9 +113,11 @@ impl Judge {
         }
     }
 
-    /// Whether a host may export this kind to this channel at all. `None` if no rule decides. This
-    /// function skips rules that deny only certain names. [`Judge::ruling`] applies those rules to
-    /// each export.
+    /// Whether a host may export at least some resources of this kind to this channel. Returns
+    /// `None` if no rule decides.
+    ///
+    /// A rule can deny just a few resources, by name. Such a rule is skipped here, because other
+    /// resources may still be allowed. [`Judge::ruling`] enforces it for each export.
     pub fn permits(
         &self,
         (channel, kind): (&str, &str),

@@ -1,6 +1,8 @@
-//! Lists the kinds that a host may export to each channel. Restrictions on export names are ignored
-//! here. The etcd permissions of each host are derived from this list. Powerful kinds such as
-//! `exec` need an `allow` rule in the policy.
+//! Computes the list from which each host's etcd permissions are derived. The list says which
+//! resource kinds the host may export to each channel (a namespace for exports).
+//!
+//! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. The
+//! list does not reflect restrictions on the names of exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +14,7 @@ use crate::exchange::requests::listing::StoredSite;
 use crate::ident::HostName;
 use crate::kind::{self, Power};
 
-/// The channels and kinds that each of these hosts may export to.
+/// For each of these hosts, the pairs (channel, kind) under which the host may publish exports.
 pub fn slots(
     parts: &StoredSite,
     hosts: &BTreeSet<HostName>,
@@ -45,7 +47,8 @@ pub fn slots(
     hosts.iter().map(of_host).collect()
 }
 
-/// All channels that are in use or in the policy, and those in `more`.
+/// Lists all known channels: the default channel, those with stored exports, those that the policy
+/// names, and those in the parameter `more`.
 fn channels(parts: &StoredSite, policy: &Policy, more: &BTreeSet<String>) -> BTreeSet<String> {
     let mut channels = more.clone();
     channels.insert(DEFAULT_CHANNEL.to_owned());

@@ -187,8 +187,8 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     Line { cwd, ..line }
 }
 
-/// Reads a secondary command, such as a guard. It inherits the settings of the main command, except
-/// for the working directory.
+/// Reads a secondary command, such as `ifcmd`. The command inherits the settings of the main
+/// command, except for the working directory.
 fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
     let cwd = reader.absolute(part.cwd);
     reader.need(&[part.shell, part.cwd], part.cmd);

@@ -1,5 +1,5 @@
-//! Decides whether the guards of an `exec` allow its command. If a signal kills a guard, the run
-//! fails.
+//! Evaluates the guards of an `exec` resource. A guard is a condition, such as `ifcmd`, that
+//! decides whether the main command runs. If a signal kills a guard command, the run fails.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +9,8 @@ use super::super::process::{Ended, Line};
 /// The modification times of files, in nanoseconds of the system clock.
 pub(super) type Times = BTreeMap<PathBuf, i128>;
 
-/// If `ifcmd` prints one of these texts, the main command is skipped.
+/// Texts to compare with the output of `ifcmd`. If one of them matches, the main command is
+/// skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Equals {
     pub(super) output: Option<String>,
@@ -43,8 +44,8 @@ fn code(line: &Line, ended: &Ended) -> Result<i32, String> {
     ended.code.ok_or_else(|| format!("guard: {}", ended.describe(line)))
 }
 
-/// Whether any file has a later modification time than at the last run. `last` holds the times from
-/// that run. A file without an entry in `last` counts as newer.
+/// Whether any file was modified after the last run. `last` holds the modification times from that
+/// run. A file without an entry in `last` counts as modified.
 pub(super) fn is_newer(now: &Times, last: &Times) -> bool {
     now.iter().any(|(path, time)| last.get(path).is_none_or(|before| time > before))
 }

@@ -1,9 +1,12 @@
-//! The kind `exec`: runs a command if its guards allow it. Without a guard, the command runs at the
-//! start, after each event of a watch, and after each refresh.
+//! The kind `exec`: runs a command. Guards are conditions, such as `ifcmd` or `creates`, that can
+//! prevent the command from running.
 //!
-//! The resource watches `creates`, `mtimes`, `watchfiles`, and the output of `watchcmd`. Without a
-//! shell, the command is split at white space, and quotes have no meaning. `args` are passed
-//! unchanged.
+//! Without a guard, the command runs when the resource starts, and whenever another resource
+//! notifies it. It also runs after each event from `creates`, `mtimes`, `watchfiles` or `watchcmd`.
+//!
+//! If the field `shell` is set, that shell interprets the command. If the field `args` is set, the
+//! arguments are passed unchanged. With neither field, the command is split at white space, and
+//! quotes have no meaning.
 
 mod fields;
 mod guard;
@@ -37,8 +40,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// The resource sends these values in place of the command's output if the command has not run yet,
-/// for example because a guard prevented it.
+/// Substitutes for the command's output. Other resources can receive that output with `recv`. Until
+/// the command has run for the first time, they receive these values instead.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,
@@ -49,8 +52,8 @@ struct Fallback {
 #[derive(Debug)]
 struct Exec {
     settings: Arc<Settings>,
-    /// Whether the command has run since the agent started. If so, the resource sends the real
-    /// output instead of the [`Fallback`] values.
+    /// Whether this instance of the resource has run the command. Until it has, other resources
+    /// receive the [`Fallback`] values instead of the command's output.
     ran: AtomicBool,
 }
 
@@ -81,8 +84,8 @@ impl Settings {
         self.start(line, cx).await.map_err(|why| format!("guard: {why}"))
     }
 
-    /// Whether the guards allow the command. `times` are the modification times of the files in
-    /// `mtimes`.
+    /// Whether conditions such as `creates` and `ifcmd` allow the command to run. The parameter
+    /// `times` says when each file listed in `mtimes` was last modified.
     async fn allowed(&self, cx: &Context, times: &Times) -> Result<bool, String> {
         if self.refresh_only && !cx.refresh {
             return Ok(false);
@@ -138,7 +141,8 @@ impl Settings {
         Outcome::WouldChange(format!("`{}` executed", self.command))
     }
 
-    /// Runs the command and `donecmd`, and saves the modification times of the files in `mtimes`.
+    /// Runs the command and `donecmd`. If both succeed, saves `times` for comparison in the next
+    /// run.
     async fn perform(&self, cx: &Context, times: Times) -> Result<Ended, String> {
         let ended = self.start(&self.command, cx).await?;
         if ended.code != Some(0) {

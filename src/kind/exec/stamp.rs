@@ -1,5 +1,5 @@
-//! The modification times of the files in `mtimes`, now and at the last run. The times that were
-//! stored at the last run survive a restart.
+//! Reads, saves and loads the modification times of the files listed in `mtimes`. The saved times
+//! survive a restart.
 //!
 //! File times are compared only with each other, never with the clock.
 

@@ -296,7 +296,8 @@ async fn daemon_that_inherits_the_output_delays_nobody() {
 async fn daemon_that_prints_later_keeps_running() {
     let dir = tempfile::tempdir().unwrap();
     let (begun, said) = (dir.path().join("begun"), dir.path().join("said"));
-    // Use `/bin/echo`, because the shell's built-in `echo` survives a write to a closed pipe.
+    // This test must fail if the agent closes the daemon's output pipe. A write to a closed pipe
+    // kills `/bin/echo`, and the file `said` is then never created.
     let cmd = format!(
         "(until test -e {}; do sleep 0.02; done; /bin/echo one && /bin/echo two && touch {}) &",
         begun.display(),

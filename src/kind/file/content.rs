@@ -58,8 +58,8 @@ impl<'a> Material<'a> {
 
     /// The mode that the file gets from its sources if no mode is declared. A copy gets the
     /// permissions of its source. A new file made of fragments gets the permissions that all
-    /// fragments share. An existing file made of fragments keeps its mode, except that it loses any
-    /// read permission that a fragment lacks.
+    /// fragments share. An existing file made of fragments keeps its mode, but keeps a read
+    /// permission only if all fragments have it too.
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,
@@ -178,8 +178,8 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
     for fragment in fragments {
         if fragment.directory {
             for path in files_in(&fragment.path)? {
-                // Do not follow symbolic links that another user may have created. A user who can
-                // write to this directory could link to files that only the agent can read.
+                // Follow only trusted symbolic links. Otherwise, a user who can write to this
+                // directory could link to files that only the agent can read.
                 let opened = directory::file(&path);
                 add(&path, opened.and_then(|file| file.metadata().map(|found| (file, found))))?;
             }

@@ -1,7 +1,7 @@
 //! Checks a path and changes it, on the calling thread.
 //!
 //! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
-//! only if no other user can have created it. A cancelled run stops before the next step.
+//! only if root or the agent's user controls it. A cancelled run stops before the next step.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -36,8 +36,8 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         return Err("cancelled before it started".to_owned());
     }
     let (managed, mover, cancel) = (&cx.managed, &cx.mover, &cx.cancel);
-    // A run that processes a directory tree is slow, so it does not use the cache of open
-    // directories.
+    // Bypass the cache of open directories for a whole tree. The cache also holds the lock on the
+    // directory, and a tree would keep that lock for a long time.
     let none = OpenDirectories::default();
     let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
@@ -96,8 +96,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
         job.ways.forget();
-        // Check the path again, but do not cache its directory. With a cached directory, the next
-        // attempt would treat every error as a race, and would miss a real failure.
+        // Check the path again, without caching its directory. A cached directory may be out of
+        // date, so an error with one always counts as a race (see `kept` below). If every attempt
+        // found a cached directory, a real failure would never be recognized.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {
@@ -151,7 +152,7 @@ fn shown(path: &Path, directory: bool) -> String {
     if directory && !text.ends_with('/') { text + "/" } else { text }
 }
 
-/// Opens the directory of the path. Returns `None` if it is missing.
+/// Opens the parent directory of the path. Returns `None` if that directory is missing.
 fn find_way<'a>(
     at: ConfinedPath<'a>,
     ways: &OpenDirectories,

@@ -33,7 +33,7 @@ const COMPARE_CHUNK: usize = 64 << 10;
 /// The permission bits of a file that everyone may read and execute, but only its owner may write.
 const OTHERS_READ: u32 = 0o755;
 
-/// A copy checks for cancellation each time it has copied this many bytes.
+/// The number of bytes to copy between two checks for cancellation.
 const COPY_CHUNK: u64 = 8 << 20;
 
 /// The unit in which the system reports the disk usage of a file, in bytes.
@@ -42,8 +42,8 @@ const BLOCK: u64 = 512;
 /// The umask for new files without a declared mode.
 const USUAL_MASK: u32 = 0o022;
 
-/// A copy larger than this number of bytes is written to an unnamed file (`O_TMPFILE`) first. If
-/// the agent is killed during the copy, no partial file remains.
+/// A file larger than this number of bytes is first copied to an unnamed file (`O_TMPFILE`). If the
+/// agent is killed while copying, no partial file remains.
 const LONG: u64 = 1 << 20;
 
 /// The file type of a directory entry.
@@ -79,8 +79,8 @@ pub(in crate::kind) enum Filling<'a> {
     },
 }
 
-/// The error for a source file whose length differs from its reported size, for example because the
-/// file changed during the copy.
+/// The error for a source file that yields more or fewer bytes than `stat` reported. This happens,
+/// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
     "the source does not have the expected size; try again if another program was writing to it; \
@@ -177,8 +177,9 @@ impl<'a> DirEntry<'a> {
         }
     }
 
-    /// Whether the file has the same content as `other`. The caller has checked that both report a
-    /// size of `bytes`. Fails if `other` turns out to have another length, as files in `/proc` do.
+    /// Whether the file has the same content as `other`. The parameter `bytes` is the size that
+    /// `stat` reported for both files. Fails if `other` yields more or less data than that, as
+    /// files in `/proc` do.
     pub(in crate::kind) fn equals(
         &self,
         other: &mut File,
@@ -213,11 +214,13 @@ impl<'a> DirEntry<'a> {
         Ok(readlinkat(self.dir, self.name)?)
     }
 
-    /// Replaces this entry with a completely written file. The entry must not be a directory.
-    /// `room` is called immediately before the file is renamed into place, to remove anything that
-    /// would block the rename. The written file inherits the extended attributes of the old file,
-    /// unless `new` is set. The data is not synced to disk, because `fsync` takes several times as
-    /// long as the write.
+    /// Writes a temporary file and renames it over this entry. The entry must not be a directory at
+    /// the time of the rename. The callback `room` runs just before the rename, and can remove such
+    /// an obstacle.
+    ///
+    /// The file inherits the extended attributes of the old file, unless the parameter `new` is
+    /// true. The data is not synced to disk, because `fsync` takes several times as long as the
+    /// write.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,
@@ -297,8 +300,9 @@ impl<'a> DirEntry<'a> {
         stuck("owner", same(ids.uid, found.st_uid) && same(ids.gid, found.st_gid))
     }
 
-    /// Sets the mode of this entry, which must not be a link. Uses an `O_PATH` handle, which needs
-    /// no read permission. The handle's path in `/proc` refers to exactly the opened inode.
+    /// Sets the mode of this entry, which must not be a link. The entry is opened with `O_PATH`,
+    /// which needs no read permission. `fchmod` fails on such a handle, so the mode is set through
+    /// `/proc/self/fd`. That path refers to exactly the opened inode.
     pub(in crate::kind) fn set_mode(&self, mode: u32) -> io::Result<()> {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let handle = File::from(openat(self.dir, self.name, flags, Mode::empty())?);
@@ -321,18 +325,19 @@ impl<'a> DirEntry<'a> {
     }
 }
 
-/// Opens a file as the source of a copy. A symbolic link is followed only if no other user can have
-/// created it. The caller must check that the result is a regular file.
+/// Opens a file as the source of a copy. A symbolic link is followed only if root or the agent's
+/// user controls it. The caller must check that the result is a regular file.
 pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadata)> {
     let file = directory::file(path)?;
     let found = file.metadata()?;
     Ok((file, found))
 }
 
-/// Whether only root or the agent's user can write to a file with this owner and mode. The agent
-/// causes an inotify event when it renames the file into place. It may ignore that event only if
-/// this function returns true. If another user can write to the file, ignoring the event could hide
-/// a write made just before the rename.
+/// Whether only root or the agent's user can write to a file with this owner and mode.
+///
+/// Only for such a file does the agent ignore the inotify event from its own rename. With any other
+/// file, another user could write to it just before the rename. Ignoring the event would hide that
+/// write.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
@@ -390,7 +395,9 @@ fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     };
     let data = seek(rustix::fs::SeekFrom::Data(start))?;
     if data > start {
-        // If the file has shrunk in the meantime, the missing data is an error and not a hole.
+        // The seek skipped some bytes, which normally means a hole in the sparse file. But the seek
+        // gives the same result if the file has shrunk in the meantime. Report that case as an
+        // error.
         if file.metadata()?.len() < data {
             return Err(io::Error::other(Unsteady));
         }
@@ -402,7 +409,7 @@ fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     Ok((0, hole - start))
 }
 
-/// Fails if the file has more data.
+/// Fails unless the read position is at the end of the file.
 fn ends(file: &mut File) -> io::Result<()> {
     match read(file, &mut [0])? {
         0 => Ok(()),
@@ -410,10 +417,12 @@ fn ends(file: &mut File) -> io::Result<()> {
     }
 }
 
-/// The mode with which a file is created. If a final mode is given, the file normally stays private
-/// (0600) until it has its final owner and mode. A new file gets its final mode at once if two
-/// conditions hold: the owner needs no change, and the mode lets only the owner write. This saves a
-/// system call.
+/// The mode to pass to `open` when creating a file. If the resource wants a specific mode, the file
+/// starts as 0600. It stays private until [`finish`] sets the owner and mode.
+///
+/// As an exception, a file that replaces nothing can start with the wanted mode, which saves a
+/// system call. For this, the owner must need no change, and the mode must let only the owner
+/// write.
 fn first_mode(rights: Rights, new: bool) -> Mode {
     Mode::from_bits_truncate(match rights.mode {
         None => 0o666,
@@ -422,11 +431,11 @@ fn first_mode(rights: Rights, new: bool) -> Mode {
     })
 }
 
-/// Sets the final owner and mode of a file that was created with the mode `first`. The owner is set
-/// first, because changing it clears the set-id bits.
+/// Gives a newly created file its wanted owner and mode. The parameter `first` is the mode that was
+/// passed to `open`. `chown` comes before `chmod`, because `chown` clears the set-id bits.
 fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<()> {
-    // Check the mode even if the final mode was requested when the file was created. The umask or
-    // the directory's default ACL may have removed some bits.
+    // The file may have been created with the wanted mode already. Verify that, because the umask
+    // or the directory's default ACL can remove bits.
     let asked = ids == Ids::default() && mode == Some(first.bits());
     if asked && file.metadata()?.mode() & MODE_MASK == first.bits() {
         return Ok(());
@@ -444,17 +453,18 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
-/// The mode that a new file or directory would get with a umask of 022. The caller sets this mode,
-/// which undoes the effect of the agent's real umask. Returns `None` if no `chmod` is needed.
-/// `first` is the mode that was requested at creation. A mode that comes from the directory's
-/// default ACL is left unchanged.
+/// Corrects the mode of a new file or directory, as if the agent's umask were 022. The parameter
+/// `first` is the mode that was requested at creation. The callback `found` reads the actual mode.
+///
+/// Returns the mode to pass to `chmod`. Returns `None` if the umask is already 022, or if a default
+/// ACL determined the permissions.
 fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {
         return Ok(None);
     }
-    // Keep the set-id and sticky bits of `found`: a directory may inherit set-group-id from its
-    // parent.
+    // Keep the existing set-id and sticky bits. A new directory can inherit the set-group-id bit
+    // from its parent.
     let found = found()? & MODE_MASK;
     let by_mask = found & 0o777 == first.bits() & !mask;
     Ok(by_mask.then_some((found & !0o777) | (first.bits() & !USUAL_MASK)))

@@ -161,8 +161,8 @@ fn check_content(
     Some(content)
 }
 
-/// `name` is a field that sets the content. Rejects that field if the path is a directory or the
-/// state is `absent`.
+/// Rejects a field that sets the content, if the path is a directory or the state is `absent`. The
+/// parameter `name` is the name of that field.
 fn check_filled(name: &'static str, directory: bool, state: State, errors: &mut Vec<FieldError>) {
     if directory {
         let help = format!("remove the slash at the end of the path, or remove `{name}`");

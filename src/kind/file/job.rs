@@ -14,9 +14,9 @@ use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph};
 /// The settings and services for one run.
 pub(super) struct Job<'a> {
     pub(super) apply: bool,
-    /// The name of this host. The next field, `labels`, is `None` until the host's labels are
-    /// known.
+    /// The name of this host.
     pub(super) host: &'a HostName,
+    /// The labels of this host. `None` until they are known.
     pub(super) labels: Option<&'a BTreeMap<String, String>>,
     pub(super) managed: &'a PathsInGraph,
     pub(super) mover: &'a MoveAnnouncer,

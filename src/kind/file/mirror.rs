@@ -64,8 +64,7 @@ pub(super) struct Mirror<'a> {
 
 impl Mirror<'_> {
     /// Compares the directory with its wanted content, and corrects it unless this is a dry run.
-    /// Returns a description of the changes. `place` is `None` if the directory itself does not
-    /// exist yet.
+    /// Returns a description of the changes. A directory that does not exist yet counts as empty.
     pub(super) fn run(mut self, job: &Job<'_>) -> Result<String, Trouble> {
         let nothing = BTreeMap::new();
         self.refuse()?;
@@ -74,14 +73,14 @@ impl Mirror<'_> {
         } else {
             lexically_below(self.path, job.managed.paths())
         };
-        // Do not purge until this host has read the exports of all other hosts, because they may
-        // add files here. This resource runs again once the exports are known.
+        // An export that has not arrived yet may add files here. So do not purge until this host
+        // has read the exports of all other hosts. This resource then runs again.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };
         if purge {
-            // Spare the files that another resource copies here. That resource would copy them
-            // again after each purge.
+            // Do not purge the files that another resource copies here. Otherwise, that resource
+            // would copy them again after each purge.
             terms.spared = managed_below(self.path, job.managed.copies());
         }
         let cannot = |error| failed(self.path, "access it", &error);
@@ -220,8 +219,8 @@ fn bounded(base: &Path, entries: usize) -> Result<(), Trouble> {
     )))
 }
 
-/// Lists the existing entries of the managed directory. A subdirectory is read only if it is in the
-/// source or contains paths of other resources.
+/// Lists the existing entries of the managed directory. Skips the content of a subdirectory, unless
+/// the subdirectory is in the source or contains paths of other resources.
 fn list_there(
     base: &Path,
     root: &mut Root,
@@ -245,8 +244,8 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // Check for a bind mount only if the directory may be removed. A directory that is
-                // also in the source is allowed to be a mount point.
+                // Check for a bind mount only if the directory is a candidate for removal. A
+                // directory that also exists in the copied tree stays, so it can be a mount point.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));
@@ -331,8 +330,8 @@ fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
     failed(&base.join(step.path()), doing, error)
 }
 
-/// Converts an I/O error at a path. If other programs caused the error by changing the tree, the
-/// run tries again.
+/// Converts an I/O error into a [`Trouble`]. Some errors suggest that another program changed the
+/// tree at the same time. They become [`Trouble::Raced`], which makes the caller try again.
 fn failed(path: &Path, doing: &str, error: &io::Error) -> Trouble {
     let text = format!("{}: cannot {doing}: {}", path.display(), os_reason(error));
     let raced = [Errno::ENOENT, Errno::ENOTDIR, Errno::EEXIST, Errno::ENOTEMPTY, Errno::ELOOP];
