@@ -200,8 +200,8 @@ fn explain_agent(which: &Which) -> Result<Vec<Explained>, Failure> {
         .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
 }
 
-/// Asks the local agent for the explanation. Fails if `host` is another host, because an agent
-/// knows only its own collect rules.
+/// Asks the local agent why it does or does not collect each export. Fails if `host` is another
+/// host, because an agent knows only its own collect rules.
 fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
     let status = which.answer(Topic::Status).map_err(Some)?;
     let status: serde_json::Value = serde_json::from_str(&status).unwrap_or_default();
@@ -258,9 +258,10 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
-/// Applies the collect rules of a graph file to these exports. `proved` is the store revision at
-/// which etcd authentication was enabled. For each export written after that revision, etcd has
-/// verified the writer.
+/// Applies the collect rules of a graph file to these exports.
+///
+/// The parameter `proved` is the store revision at which etcd authentication was enabled. It tells
+/// the rules which exports are authenticated: for each later write, etcd has verified the host.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

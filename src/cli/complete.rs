@@ -1,5 +1,5 @@
-//! Shell completion: generates the scripts, and supplies them with host and export names from the
-//! agent.
+//! Shell completion. Generates the scripts, and asks the agent for the names of hosts and exports
+//! that the scripts suggest.
 //!
 //! A name is left out if it contains special shell characters, because the names of exports come
 //! from other hosts and cannot be trusted.
@@ -119,7 +119,8 @@ _quorate_words() {
 }
 "#;
 
-/// For fish: the commands and options that are followed by a host or an export.
+/// Additional completion rules for fish. They suggest values for arguments that name a host, a
+/// deploy or an export.
 const FISH: &str = r#"
 function __quorate_words
     quorate complete $argv 2>/dev/null

@@ -8,17 +8,20 @@ const PORT: u16 = 9233;
 
 /// The names of the option.
 const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
-/// The subcommands of `run`. A subcommand directly after the option does not count as the option's
-/// value.
+/// The subcommands of `run`. If one of them directly follows `--prometheus-listen`, it does not
+/// count as that option's value.
 const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
 
 /// The address that is used if the option has no value.
 pub(super) const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT);
 
-/// Adds the default address if the option has no value. Without this default, `run --metrics yaml
-/// FILE` would use `yaml` as an address. Also replaces mgmt's `-gf` with its full name,
-/// `--graphviz-filter`.
+/// Rewrites the command line before clap parses it:
+///
+/// - Inserts the default address if `--prometheus-listen` or its alias `--metrics` has no value.
+///   Otherwise clap would take the next word as the address, such as `yaml` in
+///   `run --metrics yaml FILE`.
+/// - Replaces `-gf` with `--graphviz-filter`. The short form exists for users of the mgmt tool.
 pub(super) fn insert_default_address(args: Vec<OsString>) -> Vec<OsString> {
     let ends = |next: Option<&OsString>| {
         next.and_then(|word| word.to_str()).is_none_or(|word| {

@@ -157,8 +157,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Returns the exit code after writing output. It is not an error if the reader has closed the
-/// pipe.
+/// Returns the exit code after writing output. A pipe that the reader has closed does not count as
+/// an error.
 fn exit_after(written: std::io::Result<()>) -> ExitCode {
     match written {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {

@@ -398,7 +398,7 @@ fn start_logging(format: LogFormat) {
 }
 
 /// Whether this is a valid part of a log filter. Unknown words are invalid, because `tracing` would
-/// treat them as module names and hide all other messages.
+/// take such a word for a module name and show only that module's messages.
 fn is_directive(text: &str) -> bool {
     const LEVELS: [&str; 11] =
         ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];
@@ -424,8 +424,9 @@ fn is_directive(text: &str) -> bool {
     }
 }
 
-/// Creates the log filter. Each run of a resource has a `tracing` span. Text logs hide this span,
-/// because their messages already name the resource. To show the span, name its target in `wanted`.
+/// Creates the log filter. Each run of a resource has a `tracing` span. The text format hides this
+/// span, because the messages already name the resource. The span is shown if the user's filter
+/// (`wanted`) contains `quorate::run`.
 fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     let default = "quorate=info,warn";
     let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);

@@ -252,7 +252,8 @@ fn convergence_obstacles(status: &Value) -> Vec<String> {
     all
 }
 
-/// Whether exported or collected resources are missing on this host.
+/// Whether the agent reports a problem with exports, for example one that it could not publish or
+/// one that it collected but did not apply.
 fn is_degraded(status: &Value) -> bool {
     status["health"] == "degraded"
 }

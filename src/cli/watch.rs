@@ -111,7 +111,7 @@ impl Lines {
     }
 }
 
-/// Prints each status. On a terminal, it redraws the screen. In a file or pipe, it prints only new
+/// Prints each status. On a terminal, the whole screen is redrawn. A file or pipe gets only the new
 /// lines.
 struct Screen<'a> {
     view: &'a View,
@@ -154,8 +154,9 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the lines of `text` that the previous status did not have. The comparison uses `keys`, a
-/// copy of `text` without the elapsed times.
+/// Returns the lines of `text` that the previous status did not have. Elapsed times change
+/// constantly and must not make a line new. So the function compares the lines of `keys`, which is
+/// the same text without those times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

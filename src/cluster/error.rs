@@ -105,7 +105,7 @@ pub enum StartError {
     DataGone {
         /// The state directory.
         folder: PathBuf,
-        /// What happened to the data, as part of the message, for instance `are gone`.
+        /// The words that describe the data in the error message, such as "is missing".
         found: &'static str,
     },
     /// The state directory is a copy of a directory that another agent uses.
@@ -143,7 +143,8 @@ pub enum StartError {
         port: u16,
         /// The address.
         address: String,
-        /// ` by etcd (pid 401)`, or empty if the process is not visible.
+        /// The words that name the port's owner in the message, such as ` by etcd (pid 401)`. Empty
+        /// if the process is not visible.
         by: String,
         /// The flag that sets the port.
         flag: &'static str,

@@ -82,7 +82,7 @@ pub(super) fn may_begin(folder: &Path, pace: &Pace) -> Result<(), CommandError> 
     roll::may_begin(&request_report(folder)?, pace.allow_gap).map_err(CommandError::refused)
 }
 
-/// Restarts all agents and returns their hosts in the order of the restarts.
+/// Restarts all agents. Returns the host names in the order of the restarts.
 pub(super) fn restart_all(
     folder: &Path,
     pace: &Pace,
@@ -104,7 +104,8 @@ fn restart_each(
     let mut since = Instant::now();
     let mut printed = String::new();
     loop {
-        // Keep waiting if the request fails. It goes to this host's agent, which is restarted too.
+        // The report comes from this host's agent, which cannot answer during its own restart. So
+        // keep waiting if the request fails.
         let next = match request_report(folder) {
             Err(_) => NextRestart::Wait("the agent of this host has not restarted yet".into()),
             Ok(report) => {

@@ -12,8 +12,9 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;
 use crate::state_file::{Survives, write};
 
-/// The directory of the certificates, next to this user's state directories. State directories are
-/// named after hosts. This name is not a valid host name, so it cannot clash with them.
+/// The name of the directory that holds the certificates. It lies next to this user's state
+/// directories, which are named after hosts. `.deployer` is not a valid host name, so the names
+/// cannot clash.
 const FOLDER: &str = ".deployer";
 const AUTHORITY: &str = "authority.crt";
 const CERTIFICATE: &str = "deployer.crt";
@@ -62,7 +63,7 @@ pub(super) fn save(seeds: &[String], deployer: &Deployer) -> Result<(), CommandE
     save_in(&folder, seeds, deployer)
 }
 
-/// Writes a certificate in the directory of its cluster.
+/// Saves a certificate in `folder`, the directory for the cluster that issued it.
 pub(super) fn save_in(
     folder: &Path,
     seeds: &[String],

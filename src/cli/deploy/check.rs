@@ -241,8 +241,9 @@ fn unused_entries(part: &Part, known: &Known) -> Option<String> {
     ))
 }
 
-/// Warns about the first resource with sealed fields. The graph file contains their values in plain
-/// text, and every host can read the files of a deploy.
+/// Returns a warning for the first resource that uses `seal` to encrypt exported fields. In a
+/// deploy, `seal` protects nothing: the graph file contains the values in plain text, and every
+/// host can read that file.
 fn exposed_secret(part: &Part) -> Option<String> {
     let mut resources = part.program.as_ref()?.resources.iter();
     let first =
@@ -307,7 +308,8 @@ impl Mistakes {
         }
     }
 
-    /// Returns the mistakes and their text for a terminal, grouped by file and hosts.
+    /// Returns the mistakes, and a report to print on a terminal. Adjacent mistakes share one
+    /// section of the report if they are in the same file and affect the same hosts.
     fn finish(self) -> (Vec<Mistake>, String) {
         let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         let mut report = String::new();
@@ -401,8 +403,8 @@ fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> 
     let mut all = removed.chain(written).map(|(path, what)| format!("{} {what}", shown(path)));
     let named = all.by_ref().take(NAMED_FILES).collect::<Vec<_>>().join(", ");
     Some(match all.count() {
-        // The paths and contents are equal, so the difference must be in the executable bits or in
-        // the directory's name.
+        // The same files exist in both directories, with the same contents. So only the executable
+        // bits can differ, or the names of the two directories themselves.
         _ if named.is_empty() => "differs".to_owned(),
         0 => named,
         more => format!("{named}, and {more} more"),

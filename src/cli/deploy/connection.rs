@@ -21,8 +21,8 @@ pub(super) struct Connection {
     #[command(flatten)]
     which: Which,
     /// Client URLs of the cluster, for a machine without an agent
-    // clap must allow this flag together with `--hostname` and `--prefix`, because environment
-    // variables may set those two.
+    // Do not declare a conflict with `--hostname` or `--prefix`. Those two can be set through
+    // environment variables, and clap would then reject `--seeds` although the user typed neither.
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer`; needed only once, to get a

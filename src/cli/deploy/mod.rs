@@ -1,5 +1,5 @@
-//! `quorate deploy` sends a directory to all hosts that follow deploys. Its subcommands show,
-//! preview and roll back deploys.
+//! `quorate deploy` sends a directory to all hosts that take their graph from deploys. Its
+//! subcommands show, preview and roll back deploys.
 
 mod certificate;
 mod check;

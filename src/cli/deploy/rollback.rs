@@ -15,8 +15,9 @@ use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    // Choose the deploys to undo before taking the lock. If the lock were taken first, two
-    // simultaneous rollbacks would each undo a different deploy.
+    // Choose the deploys to undo before taking the lock. Suppose two people roll back deploy 7 at
+    // the same time. Both choose 7, and the second command fails because the deploys have changed.
+    // If that command chose only after getting the lock, it would undo deploy 6 by mistake.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;
@@ -50,8 +51,8 @@ pub(super) async fn roll_back(
     Ok((newest, wait(&connected.store, (&known, after), &hosts, output.limit()).await))
 }
 
-/// Marks deploys as rolled back. Returns the previous state of the cluster, the updated deploys,
-/// and the changes on the hosts.
+/// Marks deploys as rolled back. Returns three values: the cluster's previous state, the updated
+/// deploys, and the changes on the hosts.
 async fn mark(
     writer: &Writer,
     (before, ids): (&Deploys, &[u64]),

@@ -49,8 +49,7 @@ impl Known {
         Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports })
     }
 
-    /// Returns transaction conditions that stay true until another command stores or changes a
-    /// deploy.
+    /// Returns transaction conditions that stay true until a deploy is added or modified.
     pub(super) fn unchanged(&self) -> Vec<Compare> {
         let next = BTreeSet::from([self.deploys.next_id([]), self.deploys.next_id(self.running())]);
         let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
@@ -79,8 +78,9 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // If etcd authentication is on, treat all exports as authenticated. These settings are used to
-    // predict the state after the deploy. By then, each host has written its own exports.
+    // The returned `Site` is used to predict the state after the deploy. By then, each host will
+    // have written its exports again, and etcd will have verified the writer if authentication is
+    // on. So in that case, count every export after revision 0 as authenticated.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -55,7 +55,8 @@ pub(super) async fn run(
         return Ok(new.apply(known).await?.answer(output));
     }
     let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
-    // Leave out hosts without a graph file: they cannot fail, so they would not test the deploy.
+    // The early steps are meant to test the deploy on a few hosts. A host without a graph file
+    // applies nothing and would test nothing, so leave it out.
     let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
     let online: Vec<HostName> = hosts.filter(is_reporting).collect();
     let begun = known.deploys.newest().map(|(_, record)| record);
@@ -97,8 +98,8 @@ struct Applied {
 }
 
 impl Applied {
-    /// The exit code for the states of the hosts. If somebody has rolled the deploy back in the
-    /// meantime, that also counts as a failure.
+    /// Returns the exit code for the states of the hosts. The code reports a failure even for
+    /// healthy hosts if somebody has rolled the deploy back in the meantime.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
@@ -143,7 +144,7 @@ impl NewDeploy<'_> {
         })
     }
 
-    /// Fails if the directory has a mistake for one of its hosts.
+    /// Compiles the directory for each host that the deploy targets. Fails if there is a mistake.
     async fn check(&self, known: &Known) -> Result<Checked, CommandError> {
         let (id, _, after) = with_new(known, &self.directory, self.on.clone(), &self.connected.by);
         let change =
@@ -153,7 +154,7 @@ impl NewDeploy<'_> {
         Ok(checked)
     }
 
-    /// Stores the checked directory and waits for its hosts.
+    /// Stores the checked directory as a deploy, and waits until the target hosts have applied it.
     async fn apply(&self, mut known: Known) -> Result<Applied, CommandError> {
         let Connected { store, by, .. } = self.connected;
         let (id, deploys) = self.store(&mut known).await?;
@@ -220,8 +221,8 @@ impl NewDeploy<'_> {
         Ok((id, Some(Upload { id, record, data })))
     }
 
-    /// Deploys to the hosts of each stage. Rolls the deploy back after a stage in which a host
-    /// fails.
+    /// Extends the deploy to more hosts, one stage at a time. If a host fails, stops after that
+    /// stage and undoes the deploy.
     async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> Answer {
         let (all, count) = (self.on.clone(), stages.len());
         let mut last: Option<Applied> = None;
@@ -235,8 +236,8 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // The stage also fails if a selected host has not converged, because that host has not
-            // tested the deploy. For example, it may have gone offline before the stage began.
+            // A selected host that has not converged has not tested the deploy, so the stage fails
+            // too. For example, the host may have gone offline before the stage began.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });
@@ -251,8 +252,9 @@ impl NewDeploy<'_> {
         Ok(last.map(|applied| applied.answer(self.output)).unwrap_or_default())
     }
 
-    /// Deploys one stage. First checks the directory again with the current exports, because hosts
-    /// outside this stage still publish their old exports.
+    /// Checks the directory again, and then deploys one stage. The first check assumed that all
+    /// target hosts switch at once. But hosts outside this stage still publish their old exports,
+    /// and collecting those can cause new mistakes.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;

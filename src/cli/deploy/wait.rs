@@ -27,8 +27,10 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 /// Waits until these hosts are ready, or until `limit` has passed. Returns their last states.
 ///
 /// `before` is the state of the cluster before the command made its change. `deploys` already
-/// includes that change. If the store does not answer, the function does not fail, because the
-/// change is already stored.
+/// includes that change.
+///
+/// The store may stop answering during the wait. That is not an error: the change was stored
+/// earlier, and an error would suggest that it had failed.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
@@ -49,8 +51,8 @@ pub(super) async fn wait(
         let pending: Vec<&str> = pending.map(|(host, _)| host.as_str()).collect();
         let Some(left) = limit.checked_sub(start.elapsed()) else { return states };
         if pending.is_empty() {
-            // Read the deploys again: a host may have reported a newer deploy whose record has not
-            // arrived here yet.
+            // Read the deploys again. A host may already run a newer deploy that this command's
+            // watch has not delivered yet.
             if states.values().any(|state| matches!(state, HostState::Kept(_)))
                 && let Ok(Ok(newer)) = timeout(left, read_deploys(&**store)).await
                 && newer != deploys
@@ -80,8 +82,8 @@ pub(super) async fn wait(
     }
 }
 
-/// Updates `hosts` from one event of a watch. If the event replaces all keys, the function first
-/// drops the old values: it calls `clear` on each entry of `hosts`.
+/// Updates `hosts` from one event of a watch. A `Reset` event is a full snapshot, so the function
+/// first calls `clear` on each host to drop the old data.
 fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {
         FollowEvent::Reset(all) => {

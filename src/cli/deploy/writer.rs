@@ -23,13 +23,13 @@ const LEASE: Duration = Duration::from_secs(30);
 const RELEASE: Duration = Duration::from_secs(2);
 /// How often the lease is renewed.
 const RENEWAL: Duration = Duration::from_secs(10);
-/// How many pieces of a deploy's data are written in one transaction. Each piece is one key, and
-/// etcd limits a transaction to 1.5 MiB.
+/// How many pieces of a deploy's data are written in one transaction. A piece has up to 500 KiB,
+/// and etcd limits a transaction to 1.5 MiB.
 const PIECES: usize = 2;
 /// The maximum number of conditions or deletions in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;
 
-/// The value of the lock key, which identifies the command that holds the lock.
+/// Identifies the command that holds the lock. Stored as the value of the lock key.
 #[derive(Serialize, Deserialize)]
 struct Holder {
     by: String,
@@ -37,7 +37,8 @@ struct Holder {
     run: String,
 }
 
-/// The lock that this process holds. An interrupted command releases it.
+/// The lease of the deploy lock, while this process holds the lock. It is global so that
+/// [`release`] can revoke it after Ctrl-C.
 static HELD: Mutex<Option<(Arc<dyn Store>, LeaseId)>> = Mutex::new(None);
 
 /// Releases the lock, if this process holds it.
@@ -53,7 +54,7 @@ pub(super) async fn release() {
     }
 }
 
-/// Holds the deploy lock, and writes deploys under it.
+/// Writes deploys while holding the deploy lock.
 pub(super) struct Writer {
     store: Arc<dyn Store>,
     /// The revision at which this command got the lock.
@@ -81,9 +82,8 @@ impl Writer {
         }
     }
 
-    /// Takes the lock if it is free. If another command holds the lock, the inner `Err` contains
-    /// the result of reading the lock key. The read finds nothing if the other command has just
-    /// released the lock.
+    /// Takes the lock if it is free. Otherwise, returns `Ok(Err(snapshot))` with a snapshot of the
+    /// lock key. The snapshot is empty if the other command has just released the lock.
     async fn try_lock(
         store: &Arc<dyn Store>,
         by: &str,
@@ -173,8 +173,8 @@ impl Upload<'_> {
         })
     }
 
-    /// Writes the deploy in one transaction. Returns `false` if it is too large, if another command
-    /// holds the lock, or if the deploys have changed since `known` was read.
+    /// Writes the deploy in one transaction. Returns `false` if the deploy is too large for that,
+    /// if another command holds the lock, or if the deploys have changed since `known` was read.
     pub(super) async fn store_without_lock(
         &self,
         store: &dyn Store,
@@ -230,8 +230,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// Returns the keys that can be deleted. Some keys belong to old deploys that no known host needs.
-/// The others hold uploaded data that is not part of any deploy.
+/// Returns the keys that can be deleted. These are the keys of old deploys that no known host
+/// needs, and of uploaded data that is not part of any deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;
@@ -244,7 +244,8 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
         let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
         !deploys.is_known(id) || old.contains(&id) || is_extra
     });
-    // The records are deleted first, so that no host finds a deploy without its data.
+    // A deploy has one key for its record and further keys for its data. List the record keys
+    // first, so that no host finds a record whose data is already deleted.
     Ok(old.iter().map(|id| deploy::key(*id)).chain(unused.map(|entry| entry.key)).collect())
 }
 

@@ -28,7 +28,7 @@ struct Difference {
     mark: char,
     kind: String,
     name: String,
-    /// The changed fields, or why the export is not published.
+    /// The details to print: the names of the changed fields, or the reason for a `!` or `?` mark.
     what: String,
 }
 
@@ -100,8 +100,8 @@ fn differences(wanted: &[WantedExport], own: &Listing) -> Vec<Difference> {
         if !what.is_empty() {
             say('~', at, what.join(", "));
         } else if !seal.is_empty() {
-            // Sealed (encrypted) fields are not compared, because only the agent has the key for
-            // them.
+            // This command cannot compare sealed (encrypted) fields, because it lacks the agent's
+            // key.
             let fields: Vec<&str> = seal.iter().map(String::as_str).collect();
             let (fields, words) = (fields.join(", "), sealed_to(row.to.len()));
             say('?', at, format!("{fields} {words}, not compared"));

@@ -94,7 +94,7 @@ pub(super) fn run(args: &Args) -> Result<String, CommandError> {
     }
 }
 
-/// Reads the rules of a file and prints its mistakes.
+/// Reads the policy rules from a file, and prints any mistakes in that file.
 fn read(file: &Path) -> Result<Vec<PolicyRule>, CommandError> {
     let (name, text) = if file == Path::new("-") {
         let mut text = String::new();

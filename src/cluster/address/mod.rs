@@ -34,7 +34,7 @@ pub struct Typed<'a> {
     pub seeds: &'a [String],
     /// `--insecure-network`.
     pub insecure: bool,
-    /// The first given flag that requires TLS, if any.
+    /// The name of a flag that requires TLS, if the user passed any such flag.
     pub asks_for_tls: Option<&'static str>,
 }
 
@@ -110,7 +110,7 @@ pub fn new_peer_urls(typed: &[String], old: &[String]) -> Result<Vec<String>, St
     Ok(urls.into_iter().map(|url| url.text).collect())
 }
 
-/// Returns the option that makes TLS necessary: a TLS flag, or else the first `https` URL.
+/// Returns the argument that makes TLS necessary: a TLS flag, or else the first `https` URL.
 fn asks_for_tls(typed: &Typed<'_>) -> Option<String> {
     let lists =
         [typed.client, typed.peer, typed.advertise_client, typed.advertise_peer, typed.seeds];

@@ -18,7 +18,8 @@ pub struct Url {
 }
 
 impl Url {
-    /// Parses `text`. `flag` and `default_port` belong to the option that supplied `text`.
+    /// Parses `text`. The parameter `flag` names the option that supplied `text`, for error
+    /// messages. If `text` has no port, `default_port` is used.
     pub fn parse(flag: &'static str, text: &str, default_port: u16) -> Result<Url, StartError> {
         let bad = |why| StartError::BadUrl { flag, url: text.into(), why };
         let (tls, rest) = match text.split_once("://") {

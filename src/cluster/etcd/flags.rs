@@ -39,8 +39,8 @@ impl Version {
         Some(Version { major: next()?, minor: next()?, patch: next()? })
     }
 
-    /// Whether an etcd of this version can join a cluster. `oldest` is the oldest version among the
-    /// members. The same rule decides whether this version can open a data directory written by
+    /// Whether an etcd of this version can join a cluster whose oldest member has the version
+    /// `oldest`. This is the case if [`Version::step_before`] allows a direct upgrade from
     /// `oldest`.
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
@@ -100,8 +100,8 @@ pub struct Child<'a> {
     /// Whether etcd creates a cluster.
     pub mode: Mode,
     /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). With this check,
-    /// etcd rejects a change until all voters have been connected for 5 s. The wait delays each new
-    /// voter.
+    /// etcd rejects a change until all voters have been connected for 5 s. So adding each new voter
+    /// takes longer.
     pub strict: bool,
     /// The size limit of etcd's data in bytes.
     pub quota: u64,
@@ -200,7 +200,8 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
     .collect();
     if let Some((client, peer)) = child.tls {
         arguments.extend(certificates("", client));
-        // Require certificates on the peer port too, since etcd also serves client requests there.
+        // Require certificates on the peer port too. etcd also serves client requests there, so a
+        // client without a certificate could otherwise use that port.
         arguments.extend(certificates("peer-", peer));
     }
     if let Some(list) = child.revoked {

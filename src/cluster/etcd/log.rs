@@ -29,7 +29,7 @@ pub enum Class {
     Space,
     /// etcd is slow, but works.
     Slow,
-    /// etcd rejected a flag or variable, which is a bug in quorate.
+    /// etcd rejected a flag or variable. This indicates a bug in quorate.
     Usage,
 }
 
@@ -74,7 +74,8 @@ const PHRASES: &[(&str, Class)] = &[
 /// A parsed log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// `info`, `warn`, `error`, `fatal`, `panic`; plain lines count as `error`.
+    /// The log level: `info`, `warn`, `error`, `fatal` or `panic`. A line that is not JSON counts
+    /// as `error`.
     pub level: String,
     /// The `msg` and `error` fields of the line, joined for display.
     pub message: String,
@@ -106,8 +107,8 @@ pub fn read(text: &str) -> Line {
     }
 }
 
-/// Returns the log line that explains why etcd exited. This is the last line with a class other
-/// than `Slow` or `Foreign`. If no line has such a class, returns the last error line.
+/// Returns the log line that explains why etcd exited. This is the last line that has a [`Class`],
+/// ignoring `Slow` and `Foreign`. If there is no such line, returns the last error line.
 pub fn cause(lines: &[Line]) -> Option<&Line> {
     let telling =
         |line: &&Line| line.class.is_some_and(|c| c != Class::Slow && c != Class::Foreign);

@@ -79,7 +79,8 @@ pub fn surplus(names: &[String]) -> Vec<String> {
 }
 
 /// Returns the names of the snapshots to delete in order to free `missing` bytes. Only automatic
-/// snapshots are selected, the oldest first. The newest `least` automatic snapshots always stay.
+/// snapshots are selected, the oldest first. The parameter `least` is the minimum number of
+/// automatic snapshots to keep.
 pub fn make_room(sizes: &[(String, u64)], missing: u64, least: usize) -> Vec<String> {
     let names: Vec<String> = sizes.iter().map(|(name, _)| name.clone()).collect();
     let (_, automatic) = by_age(&names);
@@ -97,19 +98,22 @@ pub fn make_room(sizes: &[(String, u64)], missing: u64, least: usize) -> Vec<Str
     gone
 }
 
-/// Returns the seconds until the next snapshot, assuming that this host is the only voter and its
-/// agent has just started.
+/// Returns the seconds until the next snapshot. Assumes that the agent has just started, and that
+/// the cluster has only this one voter.
 pub fn due_in(names: &[String], now: u64) -> u64 {
     next_in(names, now, 0, (0, 1))
 }
 
-/// Returns the seconds until this voter's next snapshot. `rank` is the voter's position in the list
-/// of voters. The voters take turns. Otherwise they could all be busy, or all run out of disk
-/// space, at the same time.
+/// Returns the seconds until this voter's next snapshot.
 ///
-/// `age` is how many seconds the agent has run. If there is no snapshot yet, the result is computed
-/// from `age`. Snapshots with a date in the future are ignored. Otherwise a temporarily wrong clock
-/// would stop the schedule.
+/// The voters take turns, so that they are not all busy or out of disk space at the same time. The
+/// turn depends on `rank`, the voter's position in the list of voters.
+///
+/// The first snapshot is due [`FIRST`] seconds after the agent's start, plus an offset for the
+/// rank. The parameter `age` is the number of seconds since that start.
+///
+/// Snapshots with a date in the future are ignored, so that a temporarily wrong clock cannot stop
+/// the schedule.
 pub fn next_in(names: &[String], now: u64, age: u64, (rank, voters): (usize, usize)) -> u64 {
     let (rank, voters) = (rank as u64, (voters as u64).max(1));
     let newest = names.iter().filter_map(|name| Some(parse(name)?.0)).filter(|at| *at <= now).max();
@@ -147,8 +151,8 @@ impl Check {
 
     /// Whether the snapshot is complete and its hash correct.
     pub fn whole(self) -> bool {
-        // The database's size is a multiple of 512 bytes, and the hash follows the database. A file
-        // is therefore incomplete unless its size is such a multiple plus the size of the hash.
+        // A complete file consists of the database and then the hash. The database's size is a
+        // multiple of 512 bytes, so the remainder must be exactly the size of the hash.
         self.bytes % 512 == HASH as u64 && self.hash.finalize().as_slice() == self.tail
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Every host has an etcd user, whose name is the name in the host's certificate. Every host may
 //! read all keys, and may write the values of `kv` resources. A host may also write its own records
-//! and exports. Its exports are limited to the resource kinds and channels that were granted to the
-//! host. Voters act as `root`, since they have etcd's data and the CA's key anyway.
+//! and exports, but may export only the resource kinds and channels that it was granted. Voters act
+//! as `root`, since they have etcd's data and the CA's key anyway.
 //!
 //! Each key prefix ends in a slash, so that a permission for `h1` does not cover `h10`.
 
@@ -15,7 +15,7 @@ use crate::cluster::records::keys::{PerHost, VERSION};
 use crate::ident::encode_segment;
 use crate::store::PREFIX;
 
-/// The user and role of etcd that may do everything.
+/// The name of etcd's superuser, and also of that user's role.
 pub const ROOT: &str = "root";
 /// The role with the rights that every host has.
 pub const SHARED: &str = "quorate";
@@ -43,8 +43,8 @@ pub struct AuthRecord {
     pub by: String,
     /// Seconds since 1970, for display only.
     pub at: u64,
-    /// Additional export channels that hosts may write to (`--channel`). Channels that are in use
-    /// or appear in the export policy are always allowed.
+    /// Additional channels to which hosts may export (`--channel`). Channels that are in use or
+    /// appear in the export policy are always allowed.
     #[serde(default)]
     pub channels: BTreeSet<String>,
 }
@@ -98,7 +98,7 @@ pub fn deployer() -> BTreeSet<Right> {
     own.into_iter().chain([all, Right::one(format!("{PREFIX}deployer"))]).collect()
 }
 
-/// The rights that one host has in addition to [`shared`].
+/// The rights that one host has in addition to the common rights from [`shared`].
 pub fn rights(host: &str, slots: &BTreeSet<Slot>) -> BTreeSet<Right> {
     let segment = encode_segment(host);
     let of_cluster = [

@@ -53,7 +53,8 @@ fn of_kind<'a>(
 }
 
 /// Returns the records of a log, up to the first incomplete one. Each record has an 8-byte header:
-/// seven bytes for its length, and one for the size of its padding. Zeros follow the last record.
+/// seven bytes for the record's length, and one for the size of the padding. Zeros follow the last
+/// record.
 fn records(mut log: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = log.split_first_chunk::<8>()?;

@@ -21,19 +21,20 @@ pub const DONE: &str = "done";
 /// The outcome of a change that was not made.
 pub const CALLED_OFF: &str = "called off";
 
-/// The next step of an open ticket.
+/// The next step for a membership change that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TicketOutcome {
-    /// The change was made, so close the ticket. If a member was added, the value is the nomination
-    /// that tells its host to start etcd.
+    /// The change was made, so its ticket ([`ChangeRecord`]) can be closed. If the change added a
+    /// member, this variant holds the record that asks the new member's host to start etcd.
     Done(Option<NominateRecord>),
     /// The change is no longer possible or allowed.
     CallOff,
-    /// Request the change from etcd, for the first time or again.
+    /// Ask etcd to make the change, for the first time or again.
     Order,
 }
 
-/// Creates the ticket for an action. Returns `None` if the action changes no member.
+/// Creates the ticket for an action: the record in the store that describes the membership change.
+/// Returns `None` if the action changes no member.
 pub fn ticket(
     action: &Action,
     seen: &Topology,
@@ -63,8 +64,9 @@ pub fn ticket(
     })
 }
 
-/// If more voters are needed after a promotion, returns the ticket that adds the next learner. The
-/// state after the promotion is predictable, so the controller need not read the cluster again.
+/// Plans the change that follows a promotion. If the cluster still needs more voters, returns the
+/// [`ChangeRecord`] for adding the next learner. The state after the promotion is predictable, so
+/// the controller need not read the cluster again.
 pub fn next(
     promotion: &ChangeRecord,
     seen: &Topology,
@@ -79,14 +81,14 @@ pub fn next(
         return None;
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
-    // A ticket's number is the store revision at which the controller read the cluster. The
-    // promotion's ticket already has that number, so this ticket gets the next number. Later
-    // tickets get higher numbers, because the promotion raises the revision by at least two.
+    // `seq` must grow from one change to the next. Normally it is the store revision at which the
+    // controller read the cluster, say 100. The promotion already uses 100, so this change gets
+    // 101. The promotion raises the revision by at least two, so later changes get 102 or more.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 
-/// Decides how an open ticket continues. `age` is the time since this controller first saw the
-/// ticket.
+/// Decides whether an unfinished membership change is done, must be cancelled, or must be sent to
+/// etcd. `age` is the time since this controller first saw the change's record, `ticket`.
 pub fn judge(
     seen: &Topology,
     ticket: &ChangeRecord,
@@ -141,9 +143,11 @@ pub fn order(
     }
 }
 
-/// Returns the additional records to write when a ticket is closed. A new member gets its
-/// nomination, and a host that failed to join gets a waiting period. A promotion clears the host's
-/// earlier failures.
+/// Returns the additional updates to the store at the end of a membership change:
+///
+/// - After a member was added, a [`NominateRecord`] asks its host to start etcd.
+/// - After a failed learner was removed, a [`QuarantineRecord`] delays its host's next attempt.
+/// - After a promotion, the host's earlier failures are cleared.
 pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRecord>) -> Closing {
     let failure = RemovalReason::FAILURES.into_iter().any(|lost| lost.why() == ticket.why);
     let quarantine = (ticket.kind == ChangeKind::Remove && failure).then(|| {

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::records::keys::SiteRecord;
 use crate::cluster::topology::records::{ByHost, Versioned};
 
-/// The label that controls which hosts may vote. A host with the value `no` gets no vote. Once any
-/// host has the value `yes`, a host needs that value to become a voter. Existing voters do not need
-/// it to keep their votes.
+/// The label that controls which hosts may vote. A host labelled `no` cannot be a voter. If at
+/// least one host is labelled `yes`, only hosts labelled `yes` can become new voters. Existing
+/// voters without the label keep their votes.
 pub const LABEL: &str = "quorate/vote";
 
 /// Why a host may not vote.
@@ -49,7 +49,7 @@ pub fn must_leave(site: &ByHost<SiteRecord>, host: &str) -> Option<Excluded> {
     }
 }
 
-/// Returns why a host cannot get a vote, or `None` if it can.
+/// Returns why a host cannot become a voter, or `None` if it can.
 pub fn may_not_join(site: &ByHost<SiteRecord>, host: &str) -> Option<Excluded> {
     let chosen =
         |one: &Versioned<SiteRecord>| one.record.labels.get(LABEL).is_some_and(|it| it == "yes");

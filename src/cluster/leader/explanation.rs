@@ -11,8 +11,7 @@ use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
 /// The record at [`crate::cluster::records::keys::decision`]. The controller writes this record
-/// only while no membership change is due. It skips the write if it would only repeat what it wrote
-/// last time.
+/// only while no membership change is due, and only if the content differs from its previous write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The format version ([`crate::cluster::records::keys::VERSION`]).
@@ -29,7 +28,7 @@ pub struct Explanation {
     pub held: Vec<WaitingHost>,
 }
 
-/// Why a host keeps its present role.
+/// A host that the controller does not add, promote or remove for now, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingHost {
     /// The host.
@@ -38,7 +37,7 @@ pub struct WaitingHost {
     pub reason: String,
 }
 
-/// Returns the waiting hosts of a decision, each with its reason.
+/// Converts the field [`Decision::held`] to a list of [`WaitingHost`].
 pub fn held(decision: &Decision) -> Vec<WaitingHost> {
     let one = |(host, reason): &(String, String)| WaitingHost {
         host: host.clone(),
@@ -60,7 +59,8 @@ impl Explanation {
             .filter(|explanation| now.host == explanation.by && now.term == explanation.term)
     }
 
-    /// Creates the explanation from the input and the decision of the controller `by`.
+    /// Creates the explanation from a controller's input and decision. The parameter `by` is the
+    /// controller's host name.
     pub fn new(by: &str, term: u64, at: u64, seen: &DecisionInput, decision: &Decision) -> Self {
         let mut seen = seen.clone();
         // Clear the voters' raft log indexes. Otherwise every write to the store would change the
@@ -69,14 +69,15 @@ impl Explanation {
         Explanation { v: keys::VERSION, by: by.into(), term, at, seen, held: held(decision) }
     }
 
-    /// Recomputes the reasons from the stored input, using the rules of this quorate version.
+    /// Recomputes the field `held` from the stored input, using the rules of this quorate version.
     pub fn again(self) -> Explanation {
         let held = held(&decide(&self.seen));
         Explanation { held, ..self }
     }
 
-    /// Returns `true` if no host is joining. A ready learner does not count as joining, because the
-    /// controller has decided to keep it as a learner for now.
+    /// Returns `true` if no host is joining, that is, if all learners are ready. The controller
+    /// writes an explanation only when no change is due. So a ready learner that appears here is
+    /// meant to stay a learner for now.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }
@@ -94,7 +95,7 @@ impl Explanation {
     }
 }
 
-/// Describes the next action for people.
+/// Returns a human-readable description of the action.
 pub fn sentence(seen: &DecisionInput, action: &Action) -> String {
     let voters = seen.voters.iter().map(|one| (one.id, &one.host));
     let members: Vec<_> =

@@ -55,7 +55,8 @@ fn follow(seen: &DecisionInput) -> (Plan, DecisionInput) {
         Plan { from: before.voters, tolerance_from: before.tolerance(), ..Plan::default() };
     let mut fresh = u64::MAX;
     while plan.steps.len() < STEPS {
-        // Assume that joining learners become ready. A learner that fails would be replaced anyway.
+        // Assume that joining learners become ready. If one fails in reality, the controller tries
+        // again with a spare, so the plan does not model failures.
         for learner in now.learners.iter_mut().filter(|one| one.lost.is_none()) {
             (learner.ready, learner.stable) = (true, true);
         }
@@ -117,8 +118,9 @@ pub fn size(text: &str) -> Result<u16, String> {
     }
 }
 
-/// Returns a note if the desired size `n` is even, because `n` voters then tolerate no more
-/// failures than `n - 1` voters. `to` is the number of voters that the cluster will really have.
+/// Returns a note if the desired size `n` is even. An even size gains nothing: for example, four
+/// voters tolerate one failure, and so do three. The parameter `to` is the number of voters that
+/// the cluster will really have.
 pub fn even(n: u16, to: usize) -> Option<String> {
     let odd = n.checked_sub(1).filter(|odd| n.is_multiple_of(2) && *odd > 0)?;
     let lose = Votes { voters: n.into(), up: n.into() }.tolerance();
@@ -133,9 +135,9 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     ))
 }
 
-/// Returns a note if the desired size is odd and the cluster has too few hosts to reach it. The
-/// function counts hosts as the controller does: the voters, plus all hosts that could become
-/// voters.
+/// Returns a note if the cluster has too few hosts to reach its desired size. Even sizes get no
+/// such note. The function counts hosts as the controller does: the voters, plus all hosts that
+/// could become voters.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;

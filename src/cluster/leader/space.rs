@@ -18,8 +18,9 @@ const ROOM_PERCENT: u64 = 97;
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
-/// If the store fills up again within this time, the next cleanup removes all history. There is no
-/// third cleanup: a person has to find out what fills the store.
+/// How soon a full store counts as "full again" after a cleanup. The first cleanup keeps some old
+/// revisions. If the store is full again within this time, a second cleanup removes them all. If it
+/// happens once more, an operator has to find out what fills the store.
 const CURED: Duration = Duration::from_secs(600);
 /// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
 /// cleanup must not be retried at once.
@@ -37,7 +38,7 @@ pub struct Usage {
     pub voter: bool,
     /// The size of the member's data on the disk.
     pub bytes: u64,
-    /// How many of `bytes` are in use.
+    /// The part of that size that is in use, in bytes.
     pub used: u64,
 }
 
@@ -54,7 +55,7 @@ impl Usage {
     }
 }
 
-/// The cluster state on which cleanups are planned.
+/// The facts about the cluster that the controller needs to decide how to free space in the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceUsage {
     /// The size limit of a member's data in bytes.
@@ -95,7 +96,7 @@ pub enum Step {
     MoveLeader(u64),
 }
 
-/// The steps of a cleanup, and a warning for people.
+/// The steps for freeing space in the store, and a warning if the store is full or nearly full.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpacePlan {
     /// The steps in their order. If one fails, the later ones are skipped.
@@ -112,8 +113,8 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// The values of `cured` and `drained` before the last cleanup. They are restored if that
-    /// cleanup fails.
+    /// The time of the previous cleanup and whether it removed all history (the fields `cured` and
+    /// `drained`). Saved before each cleanup, and restored if that cleanup fails.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,
@@ -134,7 +135,9 @@ impl SpaceHistory {
     }
 
     /// Reports that a step of the last [`SpacePlan`] failed, and that the later ones were skipped.
-    /// A failed cleanup does not count towards the limit of two cleanups.
+    ///
+    /// The controller gives up on a store that is full again soon after two cleanups. A failed
+    /// cleanup does not count as one of these two.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);
@@ -159,7 +162,8 @@ impl SpaceHistory {
                 and delete unneeded data";
             return SpacePlan { steps: Vec::new(), warning: Some(warning.into()) };
         }
-        // A repeated cleanup keeps no history, since the history itself may be filling the store.
+        // If the store is full again soon after a cleanup, compact all old revisions. They may be
+        // what fills the store.
         let kept = if again { 0 } else { KEPT.min(sight.revision / 2) };
         (self.cured, self.drained) = (Some(now), again);
         let mut steps = vec![Step::Compact(sight.revision - kept)];
@@ -217,7 +221,8 @@ fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
 }
 
 /// Returns the next step to defragment this member. A member does not answer during
-/// defragmentation, so the result is `None` if the cluster tolerates no failure.
+/// defragmentation. So the result is `None` if the cluster needs every reachable voter for its
+/// quorum.
 fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
     if sight.tolerance < 1 {
         return None;
@@ -361,8 +366,8 @@ mod tests {
     fn defragmentation_needs_tolerance_and_enough_free_space() {
         for (members, tolerance) in [
             ([usage(1, 300, 100), usage(2, 300, 100)], 0),
-            // The next two cases have too little unused space. In the first, it is too few bytes.
-            // In the second, it is too small a share of the database.
+            // The next two cases have too little unused space. The first is below the minimum
+            // number of bytes, and the second below the minimum share of the database.
             ([usage(1, 128, 1), usage(2, 128, 1)], 1),
             ([usage(1, 1_000, 500), usage(2, 1_000, 600)], 1),
         ] {

@@ -25,8 +25,11 @@ const MISSES: u32 = 3;
 const READY: Duration = Duration::from_secs(30);
 /// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// If a voter is unhealthy, a learner must stay ready for this long before it gets a vote. A newly
-/// started controller skips this wait, because the wait would delay each failover.
+/// How long a learner must stay ready before it is promoted, if some voter is unhealthy.
+///
+/// A controller skips this wait during its own first 10 s. It has just taken over, often from a
+/// failed leader, and cannot know how long the learner has been ready. Waiting would delay every
+/// such failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long to wait before removing a manually added voter. The wait gives the operator time to
 /// start the voter.
@@ -63,7 +66,7 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// Starts without observations.
+    /// Creates the clocks. No timer runs until the first call of [`Clocks::observe`].
     pub fn new(settings: Settings) -> Self {
         Clocks {
             settings,
@@ -151,8 +154,8 @@ impl Clocks {
         }
     }
 
-    /// Returns the time at which an unreachable voter will count as dead. `since` is the time at
-    /// which the voter stopped answering.
+    /// Returns the time at which an unreachable voter will count as dead. The parameter `since` is
+    /// the time at which the voter stopped answering.
     fn dies_at(&mut self, seen: &Topology, host: &str, since: Duration, now: Duration) -> Duration {
         if seen.agent(host).is_some() {
             return since + self.settings.dead_after * WITH_AGENT;
@@ -247,8 +250,8 @@ impl Clocks {
         }
     }
 
-    /// Drops the timers of members and records that no longer exist, and starts timers for new
-    /// ones.
+    /// Drops the timer of each member or record that no longer exists, and starts a timer for each
+    /// new record.
     fn keep_to(&mut self, seen: &Topology, now: Duration) {
         let listed = |id: &u64| seen.members.iter().any(|m| m.id == *id);
         self.misses.retain(|id, _| listed(id));
@@ -269,15 +272,16 @@ impl Clocks {
     }
 }
 
-/// Whether the cluster requires member certificates, and the agent of `host` is too old to support
-/// them.
+/// Returns true if the cluster requires member certificates but the agent of `host` is too old to
+/// support them.
 fn is_older(seen: &Topology, host: &str) -> bool {
     let asks = seen.records.hosts.values().any(|one| one.record.members_only);
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host's instance ID has changed since this member was started. If so, the member's
-/// state directory is lost.
+/// Whether the host has lost the state directory with which this member was started. Each state
+/// directory has a random instance ID, and the member's name ends in the first 8 characters of that
+/// ID. So an agent that reports another ID has a new directory.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));
@@ -292,7 +296,7 @@ fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
 }
 
 /// Returns a reason if the spare's etcd version is incompatible with the members' versions. A spare
-/// with an unknown version may try to join.
+/// with an unknown version is allowed to join.
 fn version(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let has = Version::parse(&offer.etcd)?;
     let oldest = seen.members.iter().filter_map(|m| m.status.as_ref()?.version).min()?;

@@ -150,7 +150,7 @@ fn removal_reason_distinguishes_lost_data_from_a_request() {
     assert_eq!(removal(&asked("leave")), Some(Action::Remove { id: 3, why: "requested" }));
 }
 
-/// Returns the time at which the last voter counts as dead. The function checks this once per
+/// Returns the time at which the third voter counts as dead. The function checks this once per
 /// simulated second.
 fn death(seen: &Topology) -> Option<u64> {
     let mut clocks = clocks();
@@ -162,7 +162,7 @@ fn voter_is_dead_after_it_and_its_agent_were_gone_long_enough() {
     assert_eq!(death(&look_at_silence(false)), Some(60));
     // The voter's agent runs and can restart etcd, so the controller waits longer.
     assert_eq!(death(&look_at_silence(true)), Some(600));
-    // The agent does not run, but etcd answers, so the voter is up.
+    // The agent is stopped, but its etcd answers, so the voter is up.
     let mut seen = look_at_silence(false);
     seen.members[2].status = Some(answer(3));
     assert_eq!(death(&seen), None);
@@ -281,8 +281,8 @@ fn learner_without_order_or_agent_is_removed_at_once() {
 fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     let stable = |seen: &Topology, from: u64, until: u64| {
         let mut clocks = clocks();
-        // Start the controller early. A controller that has just started would not wait for the
-        // learner to become stable.
+        // Start the controller at second 0, long before the learner appears. During its first 10 s,
+        // a controller skips the wait that this test measures.
         clocks.observe(&look(), seconds(0));
         (from..until).find(|n| clocks.observe(seen, seconds(*n)).learners[0].stable)
     };

@@ -29,16 +29,16 @@ pub struct Voter {
     /// The voter answers with the expected cluster ID and member ID. It also agrees with this host
     /// on the leader and the term, and does not lag far behind.
     pub up: bool,
-    /// The voter has been unreachable for longer than `--dead-after`. While the voter's agent still
-    /// runs, the limit is ten times as long. A dead voter is never `up`.
+    /// The voter has been unreachable for longer than `--dead-after`. If only its etcd is down and
+    /// its agent still runs, ten times `--dead-after` must pass. A dead voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave, or has to leave because of a label or lost data.
     pub leaving: bool,
     /// The voter leaves because its host no longer has usable etcd data.
     pub data_lost: bool,
     /// The voter was added manually, for example with `etcdctl`. A member that joins through an
-    /// agent has a nomination record and a generated name. A voter counts as manually added if it
-    /// has had neither such a record nor such a name for a whole minute.
+    /// agent has a generated name, and a record in the store that asked its host to start etcd.
+    /// This field becomes true once both have been missing for a minute.
     pub stranger: bool,
     /// A sort key that is higher for voters that joined later; 0 for the first voter.
     pub joined: i64,
@@ -60,8 +60,9 @@ pub struct Learner {
     /// The learner reports the expected cluster ID and member ID, and its log is close to the
     /// leader's.
     pub ready: bool,
-    /// The learner has been ready for long enough to become a voter. The wait is 10 s, and is
-    /// skipped if all voters are healthy or the controller has just started.
+    /// The learner has been ready for long enough to become a voter. Normally that takes 10 s. If
+    /// all voters are healthy, or if the controller has just started, a ready learner counts as
+    /// stable at once.
     pub stable: bool,
     /// Why the learner cannot become a voter; `None` if it can.
     pub lost: Option<RemovalReason>,
@@ -83,9 +84,11 @@ pub enum RemovalReason {
 }
 
 impl RemovalReason {
-    /// Returns the reason as human-readable text. Do not reword the texts of [`Self::FAILURES`].
-    /// They are stored in the record of a membership change, and controllers that run other
-    /// versions of quorate compare these texts.
+    /// Returns the reason as human-readable text.
+    ///
+    /// Do not reword the texts of [`Self::FAILURES`]. The text is stored in the record of a
+    /// membership change. A controller recognises a failed join by comparing the stored text with
+    /// its own, and that controller may run another version of quorate.
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
@@ -128,7 +131,7 @@ pub enum UnusableReason {
         /// The reason of the last failure.
         why: String,
     },
-    /// The spare has asked to wait before it joins.
+    /// The spare's agent has requested a delay before the spare is added.
     Resting,
     /// The spare is leaving.
     Leaving,
@@ -158,8 +161,8 @@ pub struct DecisionInput {
     pub floor: u16,
     /// Whether the cluster may have an even number of voters.
     pub allow_even: bool,
-    /// Whether etcd makes its own check of membership changes. If so, etcd rejects new members
-    /// while a voter is down.
+    /// Whether etcd runs with `--strict-reconfig-check`. If so, etcd rejects new members while a
+    /// voter is down.
     pub strict: bool,
     /// All voters.
     pub voters: Vec<Voter>,
@@ -206,7 +209,7 @@ pub enum Action {
 pub struct Decision {
     /// The next change, if any.
     pub action: Option<Action>,
-    /// Hosts that wait, with the reason.
+    /// The hosts that are not added, promoted or removed for now, each with the reason.
     pub held: Vec<(String, String)>,
 }
 
@@ -271,7 +274,7 @@ impl DecisionInput {
         self.voters.len() > self.least() && self.votes().without(voter.up).has_quorum()
     }
 
-    /// Whether the reachable voters still have a quorum after a ready learner becomes a voter.
+    /// Whether the cluster would still have a quorum after promoting a ready learner.
     pub fn can_promote(&self) -> bool {
         self.votes().promoted().has_quorum()
     }
@@ -313,8 +316,8 @@ impl DecisionInput {
             }
     }
 
-    /// How many members are in this zone, not counting dead or leaving voters. The result is 0 for
-    /// a host without a zone.
+    /// Counts the learners and voters in `zone`, except for voters that are dead or leaving.
+    /// Returns 0 if `zone` is `None`.
     fn in_zone(&self, zone: Option<&String>) -> usize {
         let Some(zone) = zone else { return 0 };
         let voters = self.voters.iter().filter(|v| !v.dead && !v.leaving).map(|v| &v.zone);

@@ -6,7 +6,7 @@ use super::rules::victims;
 use super::{Action, DecisionInput, Learner, SpareHost, UnusableReason, Voter};
 use crate::ident::counted;
 
-/// Returns all waiting hosts, with the reason.
+/// Returns the hosts that are not added, promoted or removed for now, each with the reason.
 pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String, String)> {
     let mut held = Vec::new();
     for spare in &seen.spares {
@@ -17,7 +17,7 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     }
     let acts_on = |member: u64| match action {
         Some(Action::Promote { id } | Action::Remove { id, .. }) => *id == member,
-        // The leadership moves so that the present leader can be removed.
+        // This action is the first step in removing the current leader.
         Some(Action::MoveLeader { .. }) => member == seen.leader,
         _ => false,
     };
@@ -34,8 +34,9 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
 /// The maximum number of host names in one line. Further hosts appear only as a count.
 const NAMED: usize = 3;
 
-/// Returns one line for each reason, in the order in which the reasons first occur. In a large
-/// cluster, most hosts wait for the same reason.
+/// Groups the hosts by reason, and returns one line per group. This keeps the output short in a
+/// large cluster, where most hosts share one reason. The lines are in the order in which the
+/// reasons first occur.
 pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();

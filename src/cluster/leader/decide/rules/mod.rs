@@ -21,8 +21,8 @@ fn lost_learner(seen: &DecisionInput) -> Option<Action> {
     seen.learners.iter().find_map(|l| Some(Action::Remove { id: l.id, why: l.lost?.why() }))
 }
 
-/// Also rule 1: remove a voter that was added manually. Such a voter counts towards the quorum, but
-/// no agent runs it.
+/// Rule 1, second part: remove a voter that was added manually. Such a voter counts towards the
+/// quorum, but no agent runs it.
 fn stranger(seen: &DecisionInput) -> Option<Action> {
     let foreign = seen.voters.iter().find(|v| v.stranger && seen.can_remove(v))?;
     take_out(seen, foreign, "it was not added by quorate")
@@ -36,8 +36,8 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
         return None;
     }
     // Voters that are down are removed first: they do not help the quorum, and may block other
-    // removals. The leader is removed last. The leadership then moves only once, and never to a
-    // host that is also leaving.
+    // removals. The leader is removed last, so that the leadership is handed over only once, and
+    // never to a host that is also leaving.
     leavers.sort_by_key(|v| (v.up, v.id == seen.leader, v.id));
     if seen.voters.len() <= seen.target()
         && let Some(promote) = promote_if_possible(seen)
@@ -51,9 +51,12 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
     if seen.learners.is_empty() { add(seen) } else { promote_if_possible(seen) }
 }
 
-/// Rule 3: replace a dead voter. If no host can replace it, remove it only if the removal raises
-/// the failure tolerance. The dead voter is normally removed before its replacement gets a vote, so
-/// that the number of voters does not grow.
+/// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
+/// vote, so that the number of voters does not grow.
+///
+/// Without a replacement, dead voters are removed only if the failure tolerance rises. That can
+/// happen because the quorum shrinks: three live voters tolerate no failure in a cluster of four,
+/// but one failure in a cluster of three.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -67,8 +70,9 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
             });
         }
         let after = votes.promoted().tolerance();
-        // If the cluster is at its minimum size, the dead voter cannot be removed first. So promote
-        // the learner first, provided that the extra voter does not lower the failure tolerance.
+        // The dead voter cannot be removed yet. Promote the learner if that raises the failure
+        // tolerance. Also promote it if the cluster is at its minimum size, because the extra voter
+        // then makes the removal possible.
         let at_floor = votes.voters <= seen.least() && after >= tolerance;
         return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
     }
@@ -119,9 +123,12 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
     if learner.stable { promote_if_possible(seen) } else { None }
 }
 
-/// Rule 6 has two cases. In a cluster of two hosts, the second host becomes a learner. In a cluster
-/// that already has its desired size, a learner is removed, unless it is about to replace a voter.
-/// The host of a removed learner becomes a spare again.
+/// Rule 6: decide whether to keep a learner that is not about to become a voter.
+///
+/// - A cluster with a single voter that is below its desired size adds a learner. So in a cluster
+///   of two hosts, the second host has a copy of the data.
+/// - A cluster that has reached its desired size removes its learner, unless the learner is about
+///   to replace a voter. The learner's host becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {
@@ -144,7 +151,8 @@ fn take_out(seen: &DecisionInput, voter: &Voter, why: &'static str) -> Option<Ac
         .map(|to| Action::MoveLeader { to: to.id })
 }
 
-/// Returns a ready learner. Rule 1 has already removed all learners that cannot become voters.
+/// Returns a ready learner. [`lost_learner`] runs first, and has already removed all learners that
+/// cannot become voters.
 fn ready_learner(seen: &DecisionInput) -> Option<&Learner> {
     seen.learners.iter().find(|l| l.ready)
 }

@@ -202,8 +202,9 @@ impl Model {
         found.map(|host| *host = learner(true, true, false)).is_some()
     }
 
-    /// I8: checks the final state. If all voters are healthy, their number must be correct. Dead or
-    /// leaving voters remain only if they cannot be replaced.
+    /// Checks the final state (invariant I8 in the module's documentation). If all voters are
+    /// healthy, there must be neither too few nor too many. Dead or leaving voters remain only if
+    /// they cannot be replaced.
     fn check_rest(&self, seen: &DecisionInput) {
         if !seen.has_quorum() {
             return;
@@ -260,7 +261,9 @@ pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
     }
 }
 
-/// Checks that removing a member respects I5, I7 and the minimum cluster size.
+/// Checks that this member may be removed. It must not be the leader (I7). If it is a voter, it
+/// must be dead, leaving, manually added or surplus (I5), and the cluster must keep its minimum
+/// size.
 pub(super) fn check_removed(seen: &DecisionInput, id: u64) {
     assert_ne!(id, seen.leader, "I7: the leader is removed while leading: {seen:?}");
     let Some(voter) = seen.voters.iter().find(|v| v.id == id) else { return };
@@ -282,8 +285,8 @@ fn check_gain(seen: &DecisionInput, id: u64) {
     }
 }
 
-/// Checks that a shrinking cluster keeps the last voter of a zone, as long as a voter from another
-/// zone can be removed instead.
+/// Checks that a shrinking cluster stays spread over its zones. The only voter of a zone must not
+/// be removed if a voter from a zone with several members could go instead.
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;
@@ -295,7 +298,8 @@ fn check_victim(seen: &DecisionInput, id: u64) {
     assert_eq!(seen.voters.iter().find(twin), None, "zones: {seen:?} {victim:?}");
 }
 
-/// I1 to I4 and I6: checks the invariants after every action.
+/// Compares the cluster before and after one action. Checks invariants I1 to I4 and I6, which the
+/// module's documentation lists.
 pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: &Action) {
     let (n, m) = (before.voters.len(), after.voters.len());
     assert!(after.up() >= quorum(m), "I1: {before:?} {action:?}");
@@ -311,8 +315,9 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }
-    // Only the removal of a reachable voter may reduce the failure tolerance. Invariant I5 checks
-    // whether such a removal is allowed.
+    // No action may reduce the failure tolerance, except for the removal of a reachable voter. That
+    // loss is unavoidable when, for example, the voter has asked to leave. `check_removed` verifies
+    // that such a removal has a valid reason.
     let goes = |id: &u64| before.voters.iter().any(|v| v.id == *id && v.up);
     let taken = matches!(action, Action::Remove { id, .. } if goes(id));
     assert!(slack(after) >= slack(before) || taken, "I6: {before:?} {action:?}");
@@ -324,8 +329,10 @@ pub(super) fn leaders(hosts: &[Host]) -> Vec<usize> {
     (0..hosts.len()).filter(|n| up(&hosts[*n])).collect()
 }
 
-/// Visits all possible clusters of `size` hosts. The host states are generated in ascending order,
-/// so that no cluster is visited twice. There is at most one learner (invariant I2).
+/// Visits all possible clusters of `size` hosts that have at most one learner.
+///
+/// The order of the hosts does not matter: `[voter, spare]` is the same cluster as
+/// `[spare, voter]`. So the function generates only lists that are sorted in the order of `KINDS`.
 fn each_cluster(
     size: usize,
     zones: u8,
@@ -339,7 +346,8 @@ fn each_cluster(
     let each = KINDS.len() * usize::from(zones);
     for next in from..each {
         let kind = next / usize::from(zones);
-        // The first host is always in the first zone, since the names of zones do not matter.
+        // Renaming the zones gives an equivalent cluster. So skip the cases in which the first host
+        // is outside the first zone.
         let zone = (next % usize::from(zones)) as u8;
         if hosts.is_empty() && zone > 0 {
             continue;
@@ -353,8 +361,8 @@ fn each_cluster(
     }
 }
 
-/// Runs all clusters of up to `sizes` hosts under these policies, on all cores. Returns the number
-/// of clusters and of actions.
+/// Tests every cluster under each of the policies, using all cores. The parameter `sizes` is the
+/// maximum number of hosts. Returns how many clusters were tested, and how many actions were taken.
 fn exhaust(sizes: usize, zones: u8, policies: &[Policy]) -> (usize, usize) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let share = |n: usize| policies.iter().copied().skip(n).step_by(threads).collect::<Vec<_>>();
@@ -387,7 +395,8 @@ fn exhaust_alone(sizes: usize, zones: u8, policies: &[Policy]) -> (usize, usize)
     (clusters, actions)
 }
 
-/// Returns every policy that can affect a cluster with this many hosts.
+/// Returns the combinations of cluster settings to test. The desired size ranges from 0 to one more
+/// than the number of hosts.
 fn policies(hosts: usize) -> Vec<Policy> {
     let mut all = Vec::new();
     for desired in 0..=hosts as u16 + 1 {
@@ -491,9 +500,11 @@ fn common_clusters_get_the_designed_action() {
     // hands over the leadership.
     assert_eq!(first(&[going], wants(3)), None);
     assert!(matches!(first(&[going, up(), up()], wants(3)), Some(Action::MoveLeader { .. })));
-    // A dead voter is removed once the learner is ready. If the cluster is at its minimum size, the
-    // learner is promoted first. With `--etcd-strict`, the dead voter is removed before a member is
-    // added.
+    // Three ways to replace a dead voter:
+    //
+    // - Normally, the dead voter is removed as soon as the learner is ready.
+    // - At the minimum cluster size, the learner is promoted before that removal.
+    // - With `--etcd-strict`, the dead voter is removed before the spare even becomes a learner.
     removes(first(&[up(), up(), dead, ready], wants(3)), 3);
     let floor = Policy { floor: 3, ..wants(3) };
     assert_eq!(first(&[up(), up(), dead, ready], floor), Some(Action::Promote { id: 4 }));
@@ -507,8 +518,8 @@ fn voters_are_spread_over_zones_when_they_come_and_go() {
     growing.zones = vec![1, 1, 2];
     assert_eq!(next(&growing.observe()), Some(Action::AddLearner { host: "2".into() }));
     let mut shrinking = model(&[up(), up(), up(), up()], Policy { desired: 3, ..PLAIN });
-    // The newest voter is alone in its zone, so it stays. Of the two voters in the first zone, the
-    // follower is removed.
+    // The newest voter is alone in its zone, so it stays. The first zone has two voters: the leader
+    // stays, and the other one is removed.
     shrinking.zones = vec![1, 1, 2, 3];
     assert!(matches!(next(&shrinking.observe()), Some(Action::Remove { id: 2, .. })));
 }

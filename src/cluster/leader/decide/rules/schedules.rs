@@ -1,6 +1,6 @@
 //! Tests the decisions by running random sequences of events on the cluster model. Such a sequence
 //! is called a history. Hosts die and return, ask to leave, or are added manually. A membership
-//! change can get stuck or be cancelled. It can also succeed while etcd's response is lost.
+//! change can get stuck or be cancelled. It can also succeed even though etcd's response is lost.
 //!
 //! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history with seed S. A
 //! failed test prints its seed.
@@ -79,7 +79,8 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
         }
         Host::Spare => Host::Barred,
-        // An operator adds a voter manually, unless the cluster would lose its quorum as a result.
+        // An operator adds a voter manually. The new voter is down but can raise the quorum, so do
+        // this only if the cluster tolerates a failure.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
@@ -87,7 +88,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
     };
 }
 
-/// Elects a voter that answers. If no voter answers, the observation shows no leader.
+/// Elects a voter that answers. If no voter answers, `Model::observe` reports no leader.
 fn elect(model: &mut Model, dice: &mut Dice) {
     let able = leaders(&model.hosts);
     if !able.contains(&model.leader) && !able.is_empty() {
@@ -153,8 +154,8 @@ fn turn(model: &mut Model, dice: &mut Dice) {
             let mut after = model.observe();
             after.leader = before.leader;
             check_step(&before, &after, &action);
-            // If `luck` is 1, etcd's response is lost, so the ticket that records the change stays
-            // open. A later round finds that the change was made.
+            // The case `luck == 1` simulates a lost response from etcd. The controller then still
+            // considers the change unfinished, and notices only in a later round that it was made.
             if luck > 1 {
                 model.ticket = None;
             }
