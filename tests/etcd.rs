@@ -138,7 +138,7 @@ async fn spare_replaces_dead_voter() {
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     assert!(put(&spare.store, "/quorate/1/kv/a", "1").await);
     let [first, second, third] = handles;
-    // etcd is killed, and the lease on the host name expires.
+    // This kills the etcd of h3. The lease that reserves the name h3 then expires.
     stop(third, StopMode::Now).await;
     until(&spare, "voter", |s| s.role == Role::Voter).await;
     healthy(&[&spare, &first, &second], 3).await;
@@ -171,7 +171,8 @@ async fn wiped_seed_creates_a_separate_cluster() {
     healthy(&[&first], 1).await;
     assert_ne!(uuid(&first), old);
     assert_eq!(get(&first.store, "/quorate/1/kv/a").await, None);
-    // Both clusters continue: the new one alone, the old one with two of three voters.
+    // Both clusters keep working. The new cluster has one voter, and the old cluster has two of its
+    // three voters.
     assert!(put(&first.store, "/quorate/1/kv/a", "new").await);
     for _ in 0..20 {
         assert!(put(&second.store, "/quorate/1/kv/b", "old").await);
@@ -235,8 +236,8 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     stop_all([handle]).await;
 }
 
-/// This function runs in two processes. The test calls it again in a child process. That child acts
-/// as the agent and gets killed.
+/// This test needs an agent in a separate process, which it can kill. So the test starts itself
+/// again as a child process, with `QUORATE_TEST_AGENT` set. The child only runs the agent.
 #[test]
 fn killed_agent_leaves_no_etcd_and_rejoins() {
     const NAME: &str = "killed_agent_leaves_no_etcd_and_rejoins";
@@ -368,7 +369,8 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let took = full.elapsed();
     println!("full after {puts} writes, writable again after {took:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Wait long enough for the lease on a host name to expire unless it is refreshed.
+    // Wait longer than the lease of a host name lasts. The names survive only if the agents still
+    // refresh their leases.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));

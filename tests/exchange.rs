@@ -365,8 +365,9 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     .await;
     assert_eq!(store.ranges.load(Ordering::SeqCst), 0, "nothing is read as a whole");
     let read = store.changed.load(Ordering::SeqCst);
-    // Allow two extra reads: the host may have written its own presence record and public key while
-    // the connection broke.
+    // Allow two extra reads. The collecting host may have written its presence record and its
+    // public key just as the connection broke. These two keys then count as changed, and are read
+    // too.
     assert!((2..=4).contains(&read), "{read} values for one record and its publisher key");
 }
 

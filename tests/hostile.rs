@@ -1,5 +1,5 @@
-//! Hostile graph files. `check`, `run` and a running agent must reject each file with a message.
-//! They must stay within a time limit and a memory limit.
+//! Hostile graph files. `check`, `run` and a running agent must reject each file with a message. No
+//! file may make the program exceed a time limit or a memory limit.
 
 mod support;
 
@@ -14,9 +14,9 @@ use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
-/// The most memory that a process may have used, in KiB. An agent that manages one file needs a
-/// tenth of this limit. The rest is for the largest graph file, which is copied a few times while
-/// it is read.
+/// The limit for the peak memory of a process, in KiB. An agent that manages one file needs a tenth
+/// of this limit. The rest is for the largest graph file, which is copied a few times while it is
+/// read.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// Time limit for the program's response on a busy machine, in seconds.
@@ -96,7 +96,8 @@ fn long_ring(path: &Path) {
     write(path, text);
 }
 
-/// A path that is too long for the kernel. The agent would have to watch each part of it.
+/// A path that is too long for the kernel. If the agent accepted this path, it would have to watch
+/// each of the million directories in it.
 fn long_path(path: &Path) {
     let long = "/a".repeat(1 << 20);
     write(path, format!("graph: g\nresources:\n  exec:\n  - {{name: e, creates: {long}}}\n"));

@@ -1,5 +1,5 @@
-//! Tests of resource kinds that need a running agent. They depend on the agent's watches, its state
-//! directory, or a restart.
+//! Tests resource kinds in a running agent. Each test depends on the agent's watches, on the state
+//! directory, or on a restart of the agent.
 
 mod support;
 
@@ -7,8 +7,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::{Site, state_of, wait_for};
 
-/// An exec with a `watchcmd`. That command records its process ID and prints a line for each line
-/// in `pipe`.
+/// A graph with one exec. Its `watchcmd` writes its own process ID to the file `pid`, and then
+/// echoes every line that it reads from `pipe`.
 const WATCHING: &str = "\
 graph: g
 resources:
@@ -46,7 +46,8 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     site.write("site.yaml", WATCHING);
     nix::unistd::mkfifo(&site.path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    // Opening the pipe blocks until the `watchcmd` runs, so the watch is active afterwards.
+    // The call to `open` returns only when the `watchcmd` has opened the other end of the pipe.
+    // From then on, the watch is active.
     let open = || std::fs::OpenOptions::new().write(true).open(site.path("pipe")).unwrap();
     let mut pipe = open();
     wait_for(5, "the exec runs at the start", || runs(&site, 1));
@@ -101,7 +102,8 @@ fn saved_password_survives_restart_and_stays_out_of_logs() {
     assert_eq!(seen[0], seen[1]);
 }
 
-/// The exec does not run while the file `made` exists, so it sends nothing.
+/// A graph in which two resources receive the stdout of an exec. If `DIR/made` exists, the exec is
+/// skipped, and the two resources receive no value.
 const RECEIVING: &str = "\
 graph: g
 resources:

@@ -1,9 +1,9 @@
-//! Simulates whole agents that create, run and leave one cluster. Agents and their etcds are
-//! killed, frozen and stopped. Networks fail, disks are full or lose their data, messages get lost,
-//! and controllers are slow. The simulation runs only the agent's decision code, which does no I/O.
+//! Simulates agents that create, run and leave one cluster. Agents and their etcds are killed,
+//! frozen and stopped. Networks fail, disks are full or lose their data, messages get lost, and
+//! controllers are slow. The agents' decision code is real. All I/O is simulated.
 //!
-//! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds, and
-//! `QUORATE_SEED=S` repeats the seed that a failure names.
+//! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds. A failed
+//! test prints its seed, and `QUORATE_SEED=S` repeats the simulation with seed S.
 
 #[path = "membership/agent.rs"]
 mod agent;

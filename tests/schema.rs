@@ -1,7 +1,7 @@
 //! Checks every graph file of the repository against the JSON Schema that `quorate schema` prints.
 //!
-//! The test reads files with the core schema of YAML 1.2, as editors do. The validator panics on
-//! unknown keywords, so that it does not skip any.
+//! Like an editor, the test decides the type of each value by the rules of YAML 1.2. The validator
+//! panics if the schema has a keyword that it does not implement, so no rule is silently ignored.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -182,7 +182,7 @@ fn properties(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut
     }
 }
 
-/// The function that checks a text against this pattern.
+/// Returns a Rust function that stands in for the regular expression `pattern` of the schema.
 fn meaning(pattern: &Value) -> fn(&str) -> bool {
     match pattern.as_str() {
         Some("^[-+]?[0-9][0-9a-fA-FxXoO_.]*$") => looks_like_a_number,
@@ -225,7 +225,8 @@ fn is(value: &Value, name: &str) -> bool {
     }
 }
 
-/// Reads a YAML text as an editor does.
+/// Converts a YAML text to JSON by the rules of YAML 1.2, as an editor does before it validates a
+/// file.
 fn read(text: &str) -> Value {
     // Editors support JSON's surrogate pairs and a tab after a colon, but this parser does not.
     let text = text.replace("\\ud83d\\ude80", "🚀").replace(":\t", ": ");

@@ -1,4 +1,4 @@
-//! Tests of who may export and collect what. They cover labels, the policy, and the store's
+//! Tests the permissions for exporting and collecting: labels, the policy, and the store's
 //! authentication.
 
 use std::collections::BTreeSet;
@@ -146,7 +146,8 @@ fn three() -> (Vec<Host>, String) {
     (hosts.into(), token.trim().to_owned())
 }
 
-/// Checks that the store enforces the policy, too: a denied host loses its write permission.
+/// Denies the exports of h4 in the policy. The other hosts must stop collecting them, and the store
+/// must reject further exports from h4.
 fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
     let policy = hosts[0].path("policy.yaml");
     std::fs::write(&policy, "rules:\n- deny: {hosts: [h4], kinds: [file]}\n").expect("a file");
@@ -189,7 +190,7 @@ fn host_cannot_write_records_of_another_with_auth() {
         if listed.matches(" key ").count() == 3 { Ok(()) } else { Err(listed) }
     });
 
-    // A change reaches all hosts, and a restarted host comes back.
+    // Change an export of h1 and restart h2. All hosts, including h2, must collect the new content.
     hosts[0].graph(&exchanging("h1", "two"));
     assert_eq!(hosts[1].end_with(Signal::SIGTERM), Some(0));
     hosts[1].join_secured(Some(&seed), &[]);
@@ -313,7 +314,7 @@ collect:
     assert!(listed.contains("live, encrypted for 1 host"), "{listed}");
 }
 
-/// Two exports, both collected.
+/// A graph that exports two files and collects both.
 const TWO: &str = "\
 resources:
   file:
@@ -421,8 +422,8 @@ fn collect_explain_matches_agent_for_200_exports() {
         let explained = host.ask(&["collect", "explain", "--json"]).json();
         let status = host.ask(&["status", "--json"]).json();
         let all = explained["exports"].as_array().cloned().unwrap_or_default();
-        // `collect explain` reads the store directly, so wait until the agent has collected the
-        // same exports.
+        // `collect explain` reads the store directly, and can be ahead of the agent. Wait until the
+        // agent has collected the same exports.
         let claimed = all.iter().filter(|one| one["state"] == "claimed").count();
         let settled = status["converged"] == true && status["collected"] == claimed;
         if all.len() == 200 && settled {

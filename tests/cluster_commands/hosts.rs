@@ -148,8 +148,8 @@ impl Host {
         Said::of(command.env("QUORATE_ETCD", etcd).output().expect("the program starts"))
     }
 
-    /// Writes a wrapper that makes etcd behave like version 3.6 and later: the peer port answers no
-    /// API calls.
+    /// Writes a wrapper script that makes etcd behave like version 3.6 and later. Those versions do
+    /// not serve the client API on the peer port.
     pub(crate) fn etcd_without_calls(&self) -> PathBuf {
         let file = self.path("etcd-without-calls");
         let text = format!(

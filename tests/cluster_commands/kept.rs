@@ -79,8 +79,8 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
-    // Add a dummy write. etcd marks a write as committed on disk later, together with the next
-    // write. The recovery may therefore lose the last write.
+    // The recovery may lose the newest write, because etcd saves its commit index only together
+    // with the next log entry. Add a dummy write, so that `a` is not the newest.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
@@ -115,8 +115,8 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     assert_eq!(get(&hosts[0], "a").as_deref(), Some("kept"));
 }
 
-/// Returns a cluster in which two of five voters survive. The first survivor has older data than
-/// the second.
+/// Starts five voters and kills h3, h4 and h5. h1 was killed earlier and has missed a write, so its
+/// data is older than the data of h2.
 fn one_behind() -> Vec<Host> {
     let mut hosts = hosts(5, 5);
     hosts[0].kill();
@@ -141,7 +141,8 @@ fn recovery_from_older_survivor_needs_from_flag() {
     assert_eq!(get(&hosts[1], "late").as_deref(), Some("only on the others"));
 }
 
-/// After the recovery, the survivor with newer data no longer belongs to the cluster.
+/// `--from h1` recovers the cluster from h1, although h2 has newer data. The new cluster has h1 as
+/// its only voter, and lacks the write that h1 missed.
 #[test]
 fn recovery_from_named_older_survivor_uses_its_data() {
     let hosts = one_behind();
@@ -214,7 +215,8 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
     assert_eq!(rejoined.json()["cluster"], before);
     assert_eq!(archives(&hosts[1], "rejoin"), 1);
     hosts[1].join(3, Some(&seed));
-    // Without `rejoin`, an old member neither joins nor disturbs the new cluster.
+    // h3 has not run `cluster rejoin`. It must not become a member of the new cluster, and must not
+    // prevent h2 from joining.
     hosts[2].join(3, Some(&seed));
     let report = hosts[0].until("the one that rejoined", |report| {
         !of(report, "h2")["member"].is_null() && of(report, "h2")["member"]["up"] == true
@@ -222,7 +224,8 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
     assert!(of(&report, "h3")["member"].is_null(), "{report}");
 }
 
-/// After the snapshot is restored, the store lists the lost host as online for another minute.
+/// A host is lost, and its snapshot is restored on a new machine. The restored store lists the old
+/// agent as online for another minute. The new agent must publish without waiting that long.
 #[test]
 fn host_restored_on_a_new_machine_publishes_at_once() {
     let start = |content: &str| {
@@ -249,8 +252,9 @@ fn host_restored_on_a_new_machine_publishes_at_once() {
     publishes(&new, "from-the-new-host");
 }
 
-/// The new host has never seen the exports. It ignores the restored store until the user accepts
-/// that store.
+/// The file `list` is generated from all exports by a `gather` rule. Its host is lost, and a new
+/// host restores the snapshot. The new host has never collected from the restored store. It must
+/// leave the file unchanged until the user runs `collect accept --store`.
 #[test]
 fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let folder = tempfile::tempdir().unwrap();
@@ -274,8 +278,9 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
     assert_eq!(said.code, 0, "{}", said.all());
     status(&new, "1 exported");
-    // After its start, the agent waits 5 s before it writes a gathered file. The gathered file does
-    // not change here, so no event marks the end of this wait. The test therefore has to sleep.
+    // A newly started agent waits 5 s before it writes the file of a `gather` rule. Check that
+    // `list` is still intact after that time. If all is well, nothing happens that the test could
+    // wait for, so the test has to sleep.
     std::thread::sleep(Duration::from_secs(7));
     let waiting = status(&new, "quorate collect accept --store");
     assert_eq!(listed(), "a", "{waiting}");

@@ -70,8 +70,8 @@ fn cluster_with_own_authority_recovers() {
     assert!(asks.out.starts_with("etcd authentication enabled"), "{}", asks.all());
 }
 
-/// The cluster uses certificate files from an external CA. While the agent is stopped, `recover`
-/// does not know the paths of these files.
+/// The cluster uses certificate files from an external CA. Their paths are flags of the agent, so
+/// `recover` does not know the paths while the agent is stopped.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
@@ -237,7 +237,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // h3 is a voter, so it has received the CA's key. Now h4 replaces h3 as a voter.
+    // Every voter receives the CA's key. Replace the voter h3 with h4, so that the cluster includes
+    // a former voter that has had this key.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

@@ -79,7 +79,7 @@ fn status_without_quorum_names_missing_hosts_and_next_step() {
         let note = report["cluster"]["note"].as_str().unwrap_or_default();
         note.starts_with("waiting for quorum: 1 of 3 voters up, 1 more needed (missing h")
     });
-    // The desired size is in the store, which no host can read now.
+    // The status must show the desired size as unknown, because nobody can read the store now.
     let said = hosts[0].cluster(&["status"]);
     assert_eq!(said.code, 1, "{}", said.all());
     let wanted = "\nvoters     1 of 3 up, desired number unknown\n";

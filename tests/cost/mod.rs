@@ -36,8 +36,8 @@ fn at_rest(site: &Site, n: usize) -> Agent {
     });
     let mut before = None;
     wait_for(60, "the agent becomes idle", || {
-        // The agent counts as idle after 100 ms without a wake-up. Wake-ups that are further apart
-        // cause no real load.
+        // The agent counts as idle after 100 ms without a wake-up. Fewer than ten wake-ups per
+        // second cause no real load.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
         (std::mem::replace(&mut before, now) == now).then_some(())
@@ -74,8 +74,9 @@ fn idle_agent_with_1000_files_stays_asleep() {
     let targets = handles.filter_map(|handle| std::fs::read_link(handle.ok()?.path()).ok());
     let instances = targets.filter(|to| to == Path::new("anon_inode:inotify")).count();
     assert_eq!(instances, 1);
-    // The agent also watches the parent directories, where other tests create files. So wait for a
-    // quiet period. An agent that polls would never be quiet.
+    // Other tests create files in the parent directories, which the agent also watches. Those files
+    // wake the agent, so retry until there is a quiet period. An agent that polls would never be
+    // quiet.
     wait_for(LONG, "three seconds with at most 10 wake-ups", || {
         let before = switches(agent.pid());
         std::thread::sleep(Duration::from_secs(3));
@@ -135,8 +136,9 @@ fn file_needs_at_most_five_system_calls() {
         return;
     }
     let (few, many) = (calls(100), calls(400));
-    // For each file, the first run opens the directory, checks the file, opens it, reads its mode
-    // and renames it. The second run needs only the first three calls.
+    // The first run makes five calls per file. Two calls open the directory and look up the target.
+    // Three more open a temporary file, read its mode, and rename it to the target. The second run
+    // makes the first two calls, and then only opens the target.
     for (phase, most, at) in [("apply", 5.2, 0), ("again", 3.2, 1)] {
         let each = (many[at] as f64 - few[at] as f64) / 300.0;
         assert!(each <= most, "{phase}: {each:.1} a file ({} then {})", few[at], many[at]);

@@ -67,8 +67,8 @@ impl Cluster {
         cluster
     }
 
-    /// Three hosts whose file `motd` contains "one". In the directory to deploy, `motd` already
-    /// contains "two".
+    /// Starts three hosts and deploys the file `motd` with the content "one". Then changes the
+    /// source of that file to "two", but does not deploy the change.
     pub(crate) fn before_second_deploy() -> Cluster {
         let cluster = Cluster::new();
         cluster.manages(&["motd"]);
@@ -78,8 +78,8 @@ impl Cluster {
         cluster
     }
 
-    /// Writes a `site.yaml` that manages the file `motd`. The graph also makes each host in
-    /// `commands` run its shell command.
+    /// Writes a `site.yaml` that manages the file `motd` and runs shell commands. Each pair in
+    /// `commands` is a host name and the command to run on that host.
     pub(crate) fn also_runs(&self, commands: &[(&str, &str)]) {
         let mut text = self.managing(&["motd"]) + "  exec:\n";
         for (host, cmd) in commands {
@@ -190,7 +190,7 @@ impl Cluster {
         self.write("site.yaml", &self.managing(names));
     }
 
-    /// The text of the `site.yaml` that `manages` writes.
+    /// Returns the text that [`Self::manages`] writes to `site.yaml`.
     pub(crate) fn managing(&self, names: &[&str]) -> String {
         let mut text = "graph: site\nresources:\n  file:\n".to_owned();
         for host in &self.hosts {

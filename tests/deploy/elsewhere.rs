@@ -54,8 +54,8 @@ impl Secure {
         path
     }
 
-    /// Runs `quorate deploy` from outside the cluster. The deployed graph has one resource, named
-    /// `text`.
+    /// Runs `quorate deploy` from outside the cluster. The deployed graph has one resource, whose
+    /// name is the parameter `text`.
     fn deploy(&self, text: &str, words: &[&str]) -> Said {
         let site = self.folder.path().join("site");
         fs::create_dir_all(&site).expect("a folder");

@@ -59,7 +59,8 @@ fn deploy_to_one_host_leaves_the_others_unchanged() {
     cluster.until("h2 is offline", |states| states["h2"] == "offline");
     cluster.ask(&["status"]).exits(0).says("h1 h3     converged on deploy 1\nh2        offline\n");
     assert_eq!(others(&cluster), before);
-    // Deploying the same directory to all hosts extends deploy 2 instead of creating deploy 3.
+    // Deploy the same directory again, now without `--on`. This must add the other hosts to deploy
+    // 2, and must not create deploy 3.
     cluster.deploy(&[]).exits(0).says("deploy 2  stored");
     assert_eq!(cluster.stored()[0], [1, 2]);
     cluster.all_have("motd", "two");
@@ -92,8 +93,9 @@ fn restarted_agent_withdraws_no_export() {
     assert_eq!(cluster.since("h3", "web"), since, "nothing happened there");
 }
 
-/// h2 is frozen, so its last report still names deploy 1, the target of the rollback. The command
-/// must not trust this report, because h2 could have applied deploy 2 since then.
+/// h2 reports that it runs deploy 1, and is then frozen. The test sends deploy 2 to h2, and rolls
+/// back to deploy 1. The old report makes the rollback look complete. But the command cannot know
+/// whether h2 has applied deploy 2 meanwhile, so it must wait for a new report.
 #[test]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();

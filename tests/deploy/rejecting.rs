@@ -15,7 +15,7 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
             "graph: two\nresources:\n  pkg:\n  - name: x\n  file:\n  - name: /a\n    contnet: x\n",
             vec![(3, 3), (7, 5)],
         ),
-        // Mistakes that concern the input files.
+        // Mistakes in the files that `source` and `template` refer to, and a duplicate resource.
         (
             "graph: two\nresources:\n  file:\n  - name: /a\n    source: files/none\n  - name: \
              /b\n    template: files/motd\n  noop:\n  - {name: x, hosts: [h2]}\n  - {name: x, \
@@ -42,8 +42,8 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
     }
 }
 
-/// Starts a cluster in which `h3` runs its own graph file and exports `a`. `h2` collects `a` with a
-/// local rule.
+/// Starts a cluster in which h3 runs its own graph file and exports the file `a`. The host h2
+/// collects that file with a local rule.
 fn collecting() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2", "h3"]);
     cluster.manages(&["motd"]);
@@ -91,7 +91,8 @@ fn rejecting_host_keeps_its_graph_which_follows_exports() {
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
 }
 
-/// Another version of `quorate deploy` could store a deploy that this agent cannot compile.
+/// Writes an invalid graph for h2 directly to the store, as another version of `quorate deploy`
+/// might. h2 must reject the deploy, keep its previous graph, and continue to collect.
 #[test]
 fn host_rejects_stored_deploy_that_does_not_compile() {
     let cluster = collecting();

@@ -1,7 +1,7 @@
-//! If a host loses its connection to the store after a new deploy, it returns to its previous
-//! deploy.
+//! Tests the automatic rollback. A host that cannot reach the store after a new deploy applies the
+//! previous deploy again.
 //!
-//! These tests simulate the loss by stopping the store. The toolkit's tests cut the network of a
+//! These tests make the store unreachable by stopping it. The toolkit's tests cut the network of a
 //! container instead.
 
 use std::fs;

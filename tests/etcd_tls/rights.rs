@@ -141,8 +141,8 @@ async fn label_decides_who_votes() {
     let (fourth, four) = joined((&first, &one), "h4", false).await;
     healthy(&[&one, &three, &four], 3).await;
     until(&two, "spare", |status| status.role == Role::Volunteer).await;
-    // Only members need the CA key. A former member gets the key back when it becomes a member
-    // again.
+    // Only members need the CA key. A host deletes the key when it stops being a member, and
+    // receives the key again when it becomes a member again.
     let key = fourth.path("state/tls/authority.key");
     until_true("h4 has the key", || key.exists()).await;
     let may_vote = async |host: &str, may: &str| {

@@ -1,5 +1,6 @@
-//! Tests the table "Control who can write" in the book, cell by cell: with `http://`, with
-//! `https://`, and after `auth enable`. The requests are sent with `etcdctl`.
+//! Tests every cell of the book's table of permissions (see "Control who can write"). The table
+//! covers three setups: `http://`, `https://`, and `https://` after `auth enable`. The tests send
+//! their requests with `etcdctl`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,17 +19,18 @@ use crate::support::in_process::{Site, etcdctl, healthy, post, put, started, sto
 #[derive(Clone, Copy)]
 enum Deed {
     Read,
-    /// An export in the sender's own name.
+    /// An export in the name of the host that sends the request.
     Export,
     /// An export in the name of another host.
     ExportAsOther,
     /// A write to the key of a `kv` resource.
     Write,
-    /// A write that labels or decommissions a host. Both affect whether the host can be a voter.
+    /// Setting the labels of a host, or decommissioning the host. Either change can decide whether
+    /// the host may be a voter.
     DecideWhoVotes,
     ChangeMembers,
-    /// A write to the record that links a host to its etcd member. This record grants access to the
-    /// CA key.
+    /// Writing the record that says which host runs an etcd member. The host in this record may
+    /// fetch the CA key, and can then issue certificates.
     IssueCertificates,
 }
 
@@ -115,7 +117,7 @@ async fn certificates_let_hosts_in_and_auth_limits_them() {
     let grants = Grants::from([("h1".into(), files.clone()), ("h2".into(), files)]);
     one.operator.auth_enable(&grants, BTreeSet::new()).await.expect("it is enabled");
     assert_eq!(row(&first, Who::Anybody).await, [false; 7]);
-    // A host can read, export as itself and write `kv`, and nothing else.
+    // A host can read, write its own exports, and write `kv` keys. It can do nothing else.
     assert_eq!(
         row(&first, Who::Host(&second)).await,
         [true, true, false, true, false, false, false]
@@ -140,8 +142,9 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
     stop_all([one]).await;
 }
 
-/// Writes a false record which says that the etcd member of `one` belongs to the host `name`.
-/// Returns whether that host then gets the CA key.
+/// Forges a record in the store, so that the host `name` appears to run an etcd member. The member
+/// really belongs to the agent in the parameter `one`. Then requests the CA key as the host `name`,
+/// and returns whether the request succeeded.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

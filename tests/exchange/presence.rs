@@ -27,8 +27,8 @@ pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: her
     content: \"{% for e in exports %}{{ e.name }}\\n{% endfor %}\"\n- rule: files\n  kind: \
     file\n  into: DIR/here/\n";
 
-/// One etcd and a collecting agent, `lb1`. `seen` is a store client that receives and counts the
-/// same events as `lb1`.
+/// One etcd and a collecting agent, `lb1`. The field `seen` is a separate store client. It receives
+/// the same events as `lb1`, and counts them for the test.
 pub(super) struct Site {
     pub(super) etcd: Etcd,
     pub(super) folder: tempfile::TempDir,
@@ -102,8 +102,9 @@ impl Site {
         Presence::decode(&self.presence().value).expect("ours").instance
     }
 
-    /// Waits until all three hosts have a presence record in the store, then resets the counts. The
-    /// wait is needed because `lb1` can collect exports before it has written its own record.
+    /// Waits until all three hosts have a presence record in the store, then resets the event
+    /// counters of `seen`. The wait is needed because `lb1` can collect exports before it has
+    /// written its own record.
     fn forget(&self) {
         let there = || self.watching.exports.borrow().hosts.len();
         wait_for("all are there", &[], || there() == 3);
@@ -170,8 +171,9 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
     site.forget();
     let _web1 = site.web1(&["a", "b"], &[]);
     wait_for("it runs", &[], || site.status("web1", "exports") == 2);
-    // Publish another export as a marker. All hosts receive writes in the same order, so any write
-    // of `web1` arrives before the marker.
+    // If the restart of `web1` caused any write, that write is in the store by now. Let a third
+    // host publish `c`. Writes arrive in order, so once `c` is collected, all earlier writes have
+    // arrived too.
     let third = Agent::start(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
     site.lists(&["a", "b", "c"]);
     drop(third);
@@ -218,8 +220,8 @@ fn second_agent_with_same_host_name_publishes_nothing() {
     let first = site.web1(&["a"], &[]);
     site.lists(&["a"]);
     let before = site.keys();
-    // A real second agent with this name would be rejected at its start. The test's publisher skips
-    // that startup check, but must still be rejected.
+    // A real second agent named `web1` would already fail at startup. So start only the task that
+    // publishes exports. This task must detect the name conflict by itself, and publish nothing.
     let second = site.runtime.block_on(async {
         let folder = site.folder.path().join("second");
         let second =

@@ -12,7 +12,7 @@ use super::{Agent, Etcd, LONG, wait_for};
 /// The secret that only the exporting host and its recipients may read.
 const SECRET: &str = "correct-horse-battery-staple";
 
-/// A graph that exports a file only for two other hosts.
+/// A graph that exports a file whose content only `lb1` and `lb2` can decrypt.
 fn exporting(content: &str) -> String {
     format!(
         "graph: g
@@ -155,7 +155,8 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
     assert_hidden(folder, &etcd);
     assert_described(folder);
 
-    // A restarted agent does not write the export again, because sealing gives the same bytes.
+    // A restarted agent encrypts the secret to the same bytes as before, so it does not write the
+    // export again.
     let before = record(&etcd).expect("it is there");
     drop(agents.remove(0));
     agents.insert(0, Agent::start(folder, &etcd, "web1", &exporting(SECRET)));

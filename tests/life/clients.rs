@@ -1,5 +1,5 @@
-//! Agents that run no etcd. Either the user chose this, or etcd is not installed, or the agent is
-//! disconnected.
+//! Tests agents that run no etcd, either because the user chose this or because etcd is not
+//! installed. Also tests such an agent while it cannot reach its cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

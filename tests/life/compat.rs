@@ -18,7 +18,7 @@ use crate::support::etcd::etcd;
 use crate::support::process::Process;
 use crate::support::{LONG, PROGRAM, wait_with};
 
-/// The addresses of the stored cluster.
+/// The addresses of the cluster whose state is archived in `tests/compat`.
 const ADDRESSES: [&str; 4] =
     ["--client-urls", "http://127.77.0.1:23790", "--server-urls", "http://127.77.0.1:23800"];
 /// The directory of the files that the stored graph manages.

@@ -32,8 +32,8 @@ fn flip(file: &Path, from: u64, step: u64, end: u64) {
     }
 }
 
-/// Kills the third of three voters, damages its directory and starts it again. The host must become
-/// a voter with a new id, archive its data, and lose no write.
+/// Kills the third of three voters, damages its state directory, and restarts the host. The host
+/// must archive the damaged data and become a voter with a new member ID. No write may be lost.
 fn comes_back_after(what: &str, damage: impl FnOnce(&[Host; 3])) {
     let (hosts, [first, second, mut third]) = three();
     let writer = Writer::start(&[&hosts[0], &hosts[1]]);
@@ -65,8 +65,8 @@ fn member_rejoins_after_its_data_was_deleted() {
     });
 }
 
-/// The member must rejoin as a new member. Otherwise, it would keep its vote but not its data, and
-/// would vote as if it had never seen a write.
+/// Deletes the etcd data of a running member. The host must rejoin as a new member. Under its old
+/// member ID, it would vote as if it had never seen a write.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();
@@ -100,8 +100,8 @@ fn member_rejoins_after_its_database_was_overwritten() {
     });
 }
 
-/// The host must rejoin as a new member. Otherwise, two etcd processes would vote with the same
-/// member ID.
+/// Gives h3 a copy of the etcd data of h2. h3 must rejoin as a new member. Otherwise, two etcd
+/// processes would vote with the same member ID.
 #[test]
 fn member_rejoins_if_it_has_data_of_another() {
     comes_back_after("exchanged", |hosts| {
@@ -124,8 +124,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The host loses its identity along with its data. It can use its host name again once the old
-/// lease has expired.
+/// Without its state directory, the restarted h3 looks like a different agent that wants the same
+/// host name. The start is rejected until the killed agent's lease on that name has expired.
 #[test]
 fn host_rejoins_after_its_state_directory_was_deleted() {
     let (hosts, [first, second, mut third]) = three();
@@ -189,7 +189,8 @@ fn first_host_killed_at_creation_starts_with_new_data() {
     healthy(&[&agent], 1);
     agent.kill();
     let uuid = host.identity("cluster_uuid");
-    // Zero the log except for its header: the checksum, the IDs and the first snapshot marker.
+    // Keep only the header of the log, and overwrite the rest with zeros. The header holds the
+    // checksum, the IDs and the first snapshot marker.
     let log = OpenOptions::new().write(true).open(log_of(&host)).expect("a test's own file");
     log.write_all_at(&[0; 1 << 20], 0x50).expect("a test's own file");
     fs::remove_file(host.state().join("etcd/member/snap/db")).expect("a test's own file");

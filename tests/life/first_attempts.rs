@@ -13,7 +13,7 @@ use crate::support::host::{Host, healthy};
 use crate::support::writer::Writer;
 use crate::support::{Agent, LONG, PROGRAM, fits, wait_with};
 
-/// The exit code and the output of a command that cannot work.
+/// Runs a command that is expected to fail. Returns its exit code and its standard error.
 fn answer(host: &Host, line: &str) -> (Option<i32>, String) {
     let output = Command::new(PROGRAM)
         .args(line.split(' '))
@@ -120,8 +120,8 @@ fn deploy_of_missing_file_creates_no_state() {
     assert!(!host.state().exists(), "a refused line made a folder");
 }
 
-/// Starts h2 with h1's state directory. After h2 is rejected, h3 must still be able to join, and h1
-/// must not flood its log.
+/// Starts h2 with the state directory of h1, so that h2 is rejected. Afterwards, a third host must
+/// still be able to join, and h1 must not log excessively.
 #[test]
 fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let (h1, h2, h3) = (Host::new("h1"), Host::new("h2"), Host::new("h3"));
@@ -214,8 +214,8 @@ fn agent_names_missing_seed_and_joins_when_it_is_up() {
     healthy(&[&first], 1);
 }
 
-/// Three agents on one machine, each with `--tmp-prefix`. Then one is killed and started again
-/// without that flag.
+/// Starts three agents on one machine, each with `--tmp-prefix`. Then kills h2, and restarts it
+/// with a new state directory. That start must be rejected, because the name h2 is still in use.
 #[test]
 fn three_commands_create_a_cluster_with_unique_names() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

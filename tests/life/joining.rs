@@ -65,7 +65,8 @@ fn stand_in(host: &Host, does: &str) -> PathBuf {
     path
 }
 
-/// Two other hosts join within 40 s although the first joining host never serves clients.
+/// Checks that a broken host does not block other hosts from joining. `bad` starts h2 with an etcd
+/// that never serves clients. h3 and h4 start later, and must be voters within 40 s.
 fn others_join_in_spite_of(what: &str, bad: impl FnOnce(&Host, &Host) -> Agent) {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
     let first = seed.start(&[]);
@@ -103,7 +104,7 @@ fn joining_host_that_never_answers_blocks_no_other() {
     });
 }
 
-/// The etcd of the joining host runs only a tenth of the time.
+/// Slows down the etcd of the joining host, by freezing it for 0.9 s of every second.
 #[test]
 fn joining_host_that_answers_slowly_blocks_no_other() {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
@@ -167,8 +168,9 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // Wait for the flags, because etcd may be restarting. The agent restarts etcd if the member
-    // list has changed since etcd started.
+    // Reads the timer flags from the command line of the host's etcd. It retries, because etcd may
+    // be down for a moment: the agent restarts etcd if the member list has changed since etcd
+    // started.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();

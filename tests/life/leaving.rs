@@ -1,8 +1,8 @@
 //! The first host leaves its cluster in one of three ways: through `cluster leave`, SIGINT or
 //! SIGTERM. The other hosts keep the data.
 //!
-//! By default, the test tries each cluster size once, and varies the way of leaving.
-//! `QUORATE_LEAVES=20` tries every size 20 times in every way.
+//! By default, the test tries each cluster size once, and varies the way of leaving. With
+//! `QUORATE_LEAVES=20`, it tries each combination of size and way 20 times.
 
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -32,9 +32,10 @@ fn quorate(host: &Host, words: &[&str]) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-/// Waits until the cluster has as many members as its size allows.
+/// Waits until the cluster has a quorum and the expected number of members.
 fn formed(agents: &[Agent]) {
-    // A fourth voter would not increase the failure tolerance.
+    // With four hosts, only three become members. A fourth voter would not increase the failure
+    // tolerance.
     let size = if agents.len() == 4 { 3 } else { agents.len() };
     for agent in agents {
         agent.until(LONG, |status| {

@@ -48,7 +48,8 @@ fn members(agent: &Agent) -> Vec<(String, String)> {
     members.iter().map(|one| (text(&one["host"]), text(&one["id"]))).collect()
 }
 
-/// Removing a dead voter gains nothing if no spare can replace it. The voter may also come back.
+/// Without a spare to take its place, removing a dead voter gains nothing. If the voter stays a
+/// member, it can return later with its old ID.
 #[test]
 fn dead_voter_keeps_its_place_without_a_spare() {
     let (hosts, mut agents) = three();
@@ -107,8 +108,8 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
         count == 3 && voters(s) == 3
     });
     println!("both are out {:?} after they were killed", killed.elapsed());
-    // After a host dies, the lease on its name can last up to 21 s if the etcd leader changes
-    // during that time.
+    // The lease on a dead host's name normally expires within 10 s. But a newly elected etcd leader
+    // renews all leases, so this can take up to 21 s.
     assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
     agents[3] = start(3);
     agents[4] = start(4);

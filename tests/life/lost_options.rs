@@ -1,5 +1,5 @@
-//! An agent must never delete a managed or collected file, even if the agent is started with a
-//! missing, changed, empty or additional option. The test takes the additional options from
+//! Checks that a mistake in the command line never makes an agent delete a managed or collected
+//! file. Each case omits, changes, empties or adds an option. The options to add are taken from
 //! `quorate run --help`.
 
 use std::fs;
@@ -29,7 +29,7 @@ resources:
 const AT_ONCE: usize = 12;
 /// The number of runs if `QUORATE_OPTIONS` is not set.
 const USUAL: usize = 12;
-/// How many seconds an agent gets to decide which files to purge.
+/// How long each agent runs, in seconds. This is enough time to decide which files to purge.
 const DECIDES: &str = "9";
 
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,8 @@ enum Wrong {
     AllMissing,
 }
 
-/// The host that is started with wrong options, and a second host that exports a file to it.
+/// The host that is started with wrong options. It collects a file from a second host, if there is
+/// one.
 struct Site {
     host: Host,
     words: Vec<String>,
@@ -60,8 +61,8 @@ struct Site {
 }
 
 impl Site {
-    /// A host that has applied all its files and was then stopped. Its collect rules are in a
-    /// separate file if `apart` is true, and otherwise in the graph.
+    /// Runs a host until all its files exist, and then stops it. If `apart` is true, the collect
+    /// rules are in a separate file. Otherwise, they are in the graph.
     fn new(state: State, apart: bool) -> Site {
         let host = Host::new("h1");
         let fill = |text: &str| text.replace("DIR", &host.folder().display().to_string());
@@ -140,7 +141,7 @@ fn export(host: &Host) -> String {
     path.display().to_string()
 }
 
-/// Applies the mistake `wrong` to the options. The graph stays the last argument.
+/// Returns the command line with one mistake in its options. The graph stays the last argument.
 fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let graph = words.len() - 2;
     let (options, graph) = words.split_at(graph);
@@ -148,8 +149,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Keep `--hostname`. It stands in for the machine's own host name, which a real machine
-        // would not lose.
+        // Keep `--hostname`. In production, this flag is not needed, because the agent uses the
+        // name of the machine. Losing all options would not change the host name there.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

@@ -1,4 +1,4 @@
-//! Each state directory, host name and address belongs to one running agent and one cluster.
+//! Tests that agents and clusters cannot share a state directory, a host name or an address.
 
 use std::fs;
 use std::time::Duration;

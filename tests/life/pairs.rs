@@ -1,8 +1,8 @@
-//! Kills both a joining host and the controller. Each case pairs one of the joining host's nine
-//! steps with one of the controller's seven steps.
+//! Kills both a joining host and the controller. The joining host can die at nine steps, and the
+//! controller at seven. Each test case is a pair of steps, one from each list.
 //!
 //! By default, the test tries seven pairs, one for each step of the controller.
-//! `QUORATE_PAIRS=0..63` tries all pairs, `QUORATE_PAIRS=17` one.
+//! `QUORATE_PAIRS=0..63` selects all pairs, and `QUORATE_PAIRS=17` selects only pair 17.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -40,9 +40,10 @@ const DECIDER: [&str; 7] = [
 /// The time limit for recovery after the last kill: 15 s plus `--dead-after`.
 const CONVERGED: Duration = Duration::from_secs(15 + 3);
 
-/// The pairs to try.
+/// The numbers of the test cases to run. Each number selects one step of [`JOINER`] and one step of
+/// [`DECIDER`].
 fn wanted() -> Vec<usize> {
-    // By default, pair each step of the controller with a different step of the joining host.
+    // By default, use each step of the controller once, and no step of the joining host twice.
     let usual = || (0..DECIDER.len()).map(|n| (n + 2) * DECIDER.len() + n).collect();
     numbers("QUORATE_PAIRS", usual)
 }
@@ -80,7 +81,8 @@ fn left_over(hosts: &[Host]) -> Result<(), String> {
     })
 }
 
-/// Tests one pair. Returns the time from the last kill until there are five voters and no leftover
+/// Runs one test case. A joining host dies at the step `joiner`, and the controller dies at the
+/// step `decider`. Returns the time from the last kill until there are five voters and no leftover
 /// records in the store.
 fn play(joiner: &str, decider: &str) -> Duration {
     let hosts = ["h1", "h2", "h3", "h4", "h5"].map(Host::new);
@@ -95,8 +97,8 @@ fn play(joiner: &str, decider: &str) -> Duration {
         let heir = ["h1", "h2"].into_iter().find(|host| status["cluster"]["leader"] != *host);
         let mut command = Command::new(PROGRAM);
         command.args(["cluster", "move-leader", heir.expect("one of two"), "--prefix"]);
-        // Ignore the answer. It can get lost, because the new leader also dies at its first
-        // decision.
+        // Ignore the result. In this test case, the agent of the new leader dies as soon as it
+        // becomes the controller, so the answer can get lost.
         command.arg(hosts[2].state()).output().expect("the program runs");
     }
     agents.push(start(&hosts[3], seed(3), Some(joiner.to_owned())));

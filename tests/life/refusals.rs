@@ -1,4 +1,4 @@
-//! Tests cases in which the agent must not start. The tests check the full message and the exit
+//! Situations in which the agent must not start. The tests check the full message and the exit
 //! code, and that the state directory is unchanged.
 
 use std::fs;

@@ -26,8 +26,8 @@ fn in_time(what: &str, (code, took): (i32, Duration), wanted: i32, seconds: u64)
     assert!(took < Duration::from_secs(seconds), "{what}: {took:?}");
 }
 
-/// Sends SIGINT to one agent of each role, such as client or leader. Then all hosts start again in
-/// another order.
+/// Sends SIGINT to one agent of each role, such as client or leader. Then restarts the three former
+/// voters, which must form a healthy cluster again.
 #[test]
 fn every_role_leaves_within_3_seconds() {
     let (hosts, agents) = three();
@@ -59,8 +59,8 @@ fn every_role_leaves_within_3_seconds() {
     assert!(written.gap < Duration::from_secs(2), "{written:?}");
     in_time("the last", rest.stop(Signal::SIGINT, LONG), 0, 3);
     assert_eq!(last.identity("phase"), "member");
-    // Restart the hosts with their old commands. The order does not matter, because a host that
-    // left remembers its cluster.
+    // Restart the hosts with their old commands, in any order. A host remembers its cluster even
+    // after leaving, so no host creates a second cluster.
     let again = |host: &Host| host.again(&hosts[0]);
     let back = [again(gone), again(led), again(last)];
     healthy(&back.each_ref(), 3);
@@ -84,8 +84,9 @@ fn writes_continue_after_first_host_leaves() {
     assert_eq!(phases, ["none", "none", "member"]);
 }
 
-/// An agent waits a few seconds before its first poll of a new cluster. In this test, the first
-/// host leaves before that poll, so it does not know the other hosts yet.
+/// The agent of a new cluster waits a few seconds before it first reads the cluster's state. In
+/// this test, h1 leaves during that wait. So h1 must leave without knowing that other hosts have
+/// joined.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -96,8 +97,8 @@ fn host_that_leaves_at_once_releases_its_name() {
         let seen = runtime.block_on(async { store(host).range(&key).await }).expect("an answer");
         seen.entries.into_iter().next().map(|entry| entry.value)
     };
-    // Read from the store instead of asking the agent, because a request would make the agent poll
-    // the cluster.
+    // Read from the store instead of asking h1. A status request would make h1 read the cluster's
+    // state, and learn of the other hosts too early.
     wait_with(
         LONG,
         || "three voters".into(),
@@ -225,7 +226,8 @@ fn agent_restarted_right_after_a_kill_is_accepted() {
 #[test]
 fn etcd_survives_ctrl_c_until_leadership_has_moved() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
-    // Without `exec`, some shells keep running, receive the signal too, and exit with 130.
+    // Use `exec` to replace the shell with the agent. Otherwise, some shells stay as the parent
+    // process and also receive the Ctrl-C. The test would then see the shell's exit code, 130.
     let line: Vec<String> =
         std::iter::once(format!("exec {PROGRAM} run")).chain(hosts[0].words(&[])).collect();
     let mut at_terminal = Command::new("script")

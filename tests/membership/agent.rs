@@ -40,7 +40,7 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The name claim that the agent held when it offered to become a member.
+    /// The agent's claim on its host name, at the time when the agent offered to become a member.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
@@ -85,8 +85,9 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // A starting host can invalidate the shutdown plans of other hosts, so do not check those
-        // plans.
+        // Another agent may be shutting down, and may have predicted whether it will leave the
+        // cluster. This start can make that prediction wrong. Note the time, so that `judge_plan`
+        // skips its check.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,
@@ -402,7 +403,7 @@ impl World {
         self.go(i, agent, commands);
     }
 
-    /// Continues the shutdown. Returns false once the shutdown is complete.
+    /// Continues the shutdown. Returns whether the agent is still running afterwards.
     fn climb(&mut self, i: usize, agent: &mut Agent) -> bool {
         let now = self.clock(agent);
         let ended = agent.child_ended.take();
@@ -500,7 +501,8 @@ impl World {
         }
     }
 
-    /// Checks which members would remain, and records the plan that the agent would print.
+    /// Inspects the cluster for an agent that is shutting down. Also records whether the agent
+    /// plans to leave the cluster, as a real agent would announce.
     fn look_around(&mut self, i: usize, agent: &mut Agent, member: Option<u64>) -> leave::Event {
         let alone = member.is_some_and(|id| self.etcd.voters() == [id]);
         let seen = member.and_then(|id| self.see(i, id));
@@ -516,8 +518,8 @@ impl World {
         }
     }
 
-    /// Checks that the host left or stayed as its shutdown plan said. Skips the check if there was
-    /// a fault meanwhile.
+    /// Compares the outcome of a shutdown with the agent's plan to leave or to stay in the cluster.
+    /// Skips the check if there was a fault meanwhile.
     fn judge_plan(&mut self, i: usize, agent: &Agent) {
         let Some((since, goes)) = agent.plan else { return };
         if !agent.calm || self.disturbed > since || self.unlucky >= since {

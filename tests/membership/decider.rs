@@ -21,8 +21,8 @@ use super::world::{Luck, TICK, World};
 const FRESH: u64 = 2_000;
 /// Time until a voter that does not answer counts as dead, in milliseconds.
 const DEAD_AFTER: u64 = 10_000;
-/// How long the controller may still act on outdated state after a fault or a change of the desired
-/// size. This is the maximum age of an observation plus one tick.
+/// How long the controller may need to notice a fault or a change of the desired size. It acts on
+/// data that is up to `FRESH` old, and runs only once per tick.
 pub(crate) const SETTLED: u64 = FRESH + TICK;
 
 /// The state of a controller.
@@ -57,8 +57,9 @@ impl World {
     pub(crate) fn decide(&mut self, i: usize, agent: &mut Agent) {
         let member = self.hosts[i].child.as_ref().and_then(|c| c.member);
         let leads = member.is_some() && member == self.etcd.leader && self.led(i);
-        // A controller with a pending action keeps running, because it does not know yet that
-        // another member is the leader.
+        // A controller with a pending action keeps running, even if its member is no longer the
+        // leader. A real controller would not notice the new leader in the middle of an action
+        // either.
         let busy = agent.decider.as_ref().is_some_and(|decider| decider.pending.is_some());
         if !leads && !busy {
             agent.decider = None;
@@ -136,7 +137,7 @@ impl World {
         }
     }
 
-    /// The state of the cluster, as a host sees it through its member.
+    /// The state of the cluster, as seen by host `i` when it asks its etcd member.
     pub(crate) fn see(&self, i: usize, member: u64) -> Option<Topology> {
         let group = self.hosts[i].group;
         let own = self.probe(group, member)?;
@@ -317,8 +318,9 @@ impl World {
         }
     }
 
-    /// Whether it is too early to count a host's unreachable etcd as dead. The etcd normally counts
-    /// as dead after `DEAD_AFTER`. If its agent has kept running, the wait is ten times as long.
+    /// Whether it is too early to treat host `i` as dead. A host is normally dead once its etcd has
+    /// been unreachable for `DEAD_AFTER`. If the host's agent has kept running, the limit is ten
+    /// times `DEAD_AFTER`.
     fn is_brief(&self, i: usize) -> bool {
         let host = &self.hosts[i];
         let silent = self.now - host.reached_at;

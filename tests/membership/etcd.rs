@@ -89,8 +89,8 @@ impl Etcd {
         Ok(())
     }
 
-    /// Makes a member the leader. All leases get their full lifetime again, as in etcd, because a
-    /// new leader does not know when they were refreshed.
+    /// Makes a member the leader, and renews all leases. etcd does the same, because a new leader
+    /// does not know when each lease was last refreshed.
     pub(crate) fn elect(&mut self, id: u64, now: u64) {
         self.leader = Some(id);
         self.term += 1;

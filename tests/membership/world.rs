@@ -22,10 +22,10 @@ use super::etcd::Etcd;
 pub(crate) const TICK: u64 = 100;
 /// The simulated time at which faults stop, in milliseconds.
 const TROUBLE: u64 = 300_000;
-/// End of the simulation. After the last fault, there is time for all pauses, quarantines and
-/// deadlines to end.
+/// End of the simulation. It is long enough after the last fault for all timers and temporary bans
+/// to expire.
 const END: u64 = 600_000;
-/// The id of the cluster in every answer.
+/// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;
 /// The lag of a member that has no data, in log entries. A learner with this lag cannot be
 /// promoted.
@@ -83,7 +83,7 @@ pub(crate) struct Host {
     /// not count, because the controller's health check can miss them.
     pub(crate) reached_at: u64,
     reached_since: Option<u64>,
-    /// Until this time, the host's etcd does not become ready as a new member.
+    /// Before this time, the host's etcd hangs if it tries to join the cluster as a new member.
     lame_until: u64,
 }
 
@@ -97,7 +97,7 @@ impl Host {
     }
 }
 
-/// The fate of a request.
+/// Whether a request and its answer arrive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Luck {
     Good,
@@ -117,7 +117,8 @@ pub(crate) struct World {
     pub(crate) changes: u64,
     /// How many times an agent's plan for leaving the cluster was compared with the actual result.
     pub(crate) plans: u64,
-    /// The time of the last disturbance: a lost request, a full disk, or the start of an agent.
+    /// The time of the last event that can upset an agent's plan to leave the cluster. Such events
+    /// are a lost request, a full disk, and the start of an agent.
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,
@@ -207,7 +208,7 @@ impl World {
         self.hosts.iter().position(|h| h.child.as_ref().is_some_and(|c| c.member == Some(member)))
     }
 
-    /// The host with the data of a member.
+    /// The index of the host whose disk holds the etcd data of this member.
     pub(crate) fn host_with(&self, member: u64) -> Option<usize> {
         self.hosts.iter().position(|h| h.folder.data == Some(member))
     }
@@ -218,8 +219,8 @@ impl World {
         })
     }
 
-    /// Since when the host's agent and etcd have both been running. Returns a time far in the
-    /// future if either is not running.
+    /// The time since which the host's agent and etcd have both been running. Returns a time far in
+    /// the future if either is not running.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {
@@ -228,7 +229,7 @@ impl World {
         }
     }
 
-    /// The members that answer on hosts in this group.
+    /// The members whose etcd is up in the network partition `group`.
     fn serving(&self, group: u64) -> impl Iterator<Item = u64> {
         let here = (0..self.hosts.len()).filter(move |i| self.hosts[*i].group == group);
         here.filter(|i| self.runs(*i))
@@ -236,7 +237,7 @@ impl World {
             .filter(|id| self.etcd.member(*id).is_some())
     }
 
-    /// Number of voters that answer on hosts in this group.
+    /// The number of voters whose etcd is up in the network partition `group`.
     fn votes(&self, group: u64) -> usize {
         self.serving(group).filter(|id| self.etcd.member(*id).is_some_and(|m| !m.learner)).count()
     }
@@ -413,7 +414,8 @@ impl World {
         let now = self.now;
         if let Some(child) = &mut self.hosts[i].child {
             child.member = Some(member);
-            // A member that kept its etcd data already has almost the whole raft log.
+            // If the etcd data is still on disk, only a few log entries are missing. Such a member
+            // catches up at once.
             child.caught_up_at = if knows { now } else { child.caught_up_at.max(now) };
         }
         None
@@ -476,7 +478,8 @@ impl World {
                 return;
             }
         }
-        // Any fault other than a partition heals the network, so that no partition lasts for ever.
+        // A new partition has returned above. After any other fault, also end the current
+        // partition, so that no partition lasts for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 
@@ -496,9 +499,11 @@ impl World {
         }
     }
 
-    /// Deletes the data of a member, but only if the cluster can tolerate the loss. Does nothing
-    /// while the controller removes a healthy voter. The controller's view may be two seconds old,
-    /// so the controller could remove that voter without knowing of the lost data.
+    /// Deletes the data of a member, but only if the cluster can tolerate the loss.
+    ///
+    /// Does nothing while the cluster shrinks. The controller acts on data that can be two seconds
+    /// old, so it could miss the loss and still remove a healthy voter. With two voters gone at
+    /// once, the cluster could lose its quorum.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

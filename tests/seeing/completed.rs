@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::support::{PROGRAM, Site, wait_for};
 
-/// Two exports. The name `kv[ab]` is also a shell glob that matches a file in the folder.
+/// A graph with two exports. The export `kv[ab]` tests quoting, because a shell could mistake its
+/// name for a glob.
 const EXPORTS: &str = "\
 graph: site
 resources:
@@ -45,7 +46,8 @@ complete -C "$argv" | string replace -r "\t.*" ""
 true
 "#;
 
-/// A test folder for an agent. Its shells can run `quorate` as a command.
+/// A test folder with a link `bin/quorate` to the program. The tests start shells in this folder,
+/// with `bin` in their `PATH`.
 struct Desk(Site);
 
 impl Desk {
@@ -53,7 +55,8 @@ impl Desk {
         let site = Site::new();
         std::fs::create_dir(site.path("bin")).expect("a folder");
         std::os::unix::fs::symlink(PROGRAM, site.path("bin/quorate")).expect("a link");
-        // If the shell expands the export name `kv[ab]` as a glob, it matches this file.
+        // This file matches the glob `kv[ab]`. A completion script that fails to quote the name of
+        // that export would offer `kva` instead.
         std::fs::write(site.path("kva"), "").expect("a file");
         Desk(site)
     }

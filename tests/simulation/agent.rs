@@ -58,7 +58,7 @@ pub(crate) struct Agent {
 pub(crate) struct Wish {
     pub(crate) txns: Vec<Txn>,
     /// The presence record to write. The record needs a lease, and is written with the last
-    /// transaction.
+    /// transaction in `txns`.
     pub(crate) claim: Option<Claim>,
 }
 
@@ -221,8 +221,8 @@ impl Agent {
         );
         let fresh = format!("{} {}", self.host, self.me.run);
         match standing(&self.me, self.roster.present(&self.host), &own, self.written) {
-            // Simulated agents do not claim their host name in the cluster, so they never inherit a
-            // presence record.
+            // `Inherited` cannot occur here. It requires `named_at`, which is always `None` for a
+            // simulated agent.
             PresenceState::Taken { .. } | PresenceState::Inherited { .. } => None,
             PresenceState::Ours { lease, session, revision } => {
                 self.lease = Some(lease);

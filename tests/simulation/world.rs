@@ -39,8 +39,8 @@ impl Dice {
 /// A host. It continues to exist when its agent ends.
 struct Host {
     name: HostName,
-    /// The content of each file. The path of a directory ends with a slash, and its content is
-    /// empty.
+    /// The content of each file, by path. A directory has a path that ends with a slash, and an
+    /// empty string as content.
     disk: BTreeMap<String, String>,
     /// The version of the host's graph file.
     version: u64,
@@ -319,8 +319,8 @@ impl World {
         Ok(())
     }
 
-    /// Ends a run: compares the disk with the resource, and corrects the disk. A cancelled run
-    /// fails.
+    /// Ends the run of a resource, and changes the simulated disk to the desired state if needed. A
+    /// cancelled run fails.
     fn run_ends(&mut self, at: usize, run: RunId) -> Result<(), String> {
         let unlucky = self.now < TROUBLE && self.dice.one_in(10);
         let host = &mut self.hosts[at];

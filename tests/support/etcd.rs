@@ -38,8 +38,8 @@ struct Block {
 impl Block {
     fn take() -> Block {
         let blocks = (PORTS.end - PORTS.start) / BLOCK;
-        // Choose the first block by process ID. This avoids blocks that other test programs used
-        // recently, because those ports may still be closing.
+        // The process ID decides which block of ports to try first. This avoids blocks that other
+        // test programs used recently, whose ports may still be closing.
         let start = std::process::id() % u32::from(blocks);
         for n in 0..blocks {
             let block = (start as u16 + n) % blocks;

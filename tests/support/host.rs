@@ -16,8 +16,9 @@ use sha2::{Digest, Sha256};
 use super::etcd::{etcd, ports};
 use super::{Agent, LONG, PROGRAM, RARE_LOOK, wait_with};
 
-/// The agent that cargo built with the tests. It dies at the step that `QUORATE_FAULT` names. That
-/// variable works only in debug builds.
+/// The path of the `quorate` binary from the same build as the tests. Use it to inject crashes: a
+/// debug build kills itself at the fault point given in `QUORATE_FAULT`. Release builds ignore that
+/// variable.
 pub(crate) const WITH_FAULTS: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// Parses an environment variable as `N` or `N..M`. Calls `usual` if the variable is not set.
@@ -33,8 +34,9 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
     }
 }
 
-/// Restarts a killed agent until the start succeeds. If the agent was killed before it had saved
-/// its identity, its host name stays in use until the old lease expires.
+/// Restarts a killed agent until the start succeeds. An agent may have been killed before it saved
+/// its identity. It then looks like a different agent, and is rejected until the old lease on its
+/// host name expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     let deadline = Instant::now() + Duration::from_secs(2 * LONG);
     loop {

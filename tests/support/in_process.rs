@@ -81,8 +81,8 @@ pub(crate) async fn started(config: Config) -> ClusterHandle {
     }
 }
 
-/// The exit code and the message of a rejected start. The state directory must not exist before or
-/// after the attempt.
+/// Starts an agent and expects the start to fail. Returns the exit code and the error message.
+/// Panics if the state directory already exists, or if the failed start creates it.
 pub(crate) async fn refused(config: Config) -> (u8, String) {
     let folder = config.state_dir.clone();
     assert!(!folder.exists(), "{} is there before the start", folder.display());
@@ -168,7 +168,8 @@ impl Authority {
     }
 }
 
-/// Whether a peer port returns the member list to a client that uses the certificate in `state`.
+/// Requests the member list from a peer port, and returns whether the request succeeded. Uses the
+/// certificate from the state directory `state`.
 pub(crate) async fn listed(port: u16, state: &Path) -> bool {
     let answer = exchange(port, "GET /members HTTP/1.0\r\n\r\n", state, true).await;
     answer.contains("peerURLs")

@@ -27,7 +27,7 @@ pub(crate) use self::program::PROGRAM;
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// Time between two checks of a condition, if each check starts a program.
+/// The polling interval for expensive conditions, which start a program for each check.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns a value. Panics with `what` after `seconds`.

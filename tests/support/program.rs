@@ -9,7 +9,8 @@ use std::sync::OnceLock;
 /// xtask test` sets the variable to an optimised build, which makes the tests much faster.
 pub(crate) const PROGRAM: Program = Program;
 
-/// A marker that converts to the path of the program under test.
+/// The path of the program under test. The path is known only at run time, so this unit struct
+/// provides it through `AsRef` and `Display`.
 #[derive(Clone, Copy)]
 pub(crate) struct Program;
 

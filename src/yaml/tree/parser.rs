@@ -23,8 +23,8 @@ const DEPTH_MAX: usize = 64;
 /// seven values, and an edge about nine.
 pub(crate) const VALUES_MAX: usize = 4_000_000;
 
-/// The highest total length of all texts after aliases were expanded, in bytes. Each alias of a
-/// text creates a copy of that text. Files without aliases never reach this limit.
+/// The limit for the total length of all strings in a document, in bytes. An alias copies the
+/// strings of its anchor, and each copy counts. Files without aliases never reach this limit.
 const EXPANDED_BYTES_MAX: usize = 2 * TEXT_BYTES_MAX;
 
 /// The position of the start of a text.
@@ -120,8 +120,8 @@ struct Stop;
 struct Builder<'a> {
     sink: &'a mut Findings,
     open: Vec<Open>,
-    /// The value of each anchor. `None` while the value is still being parsed. An alias that finds
-    /// `None` is inside its own anchor, and would expand forever.
+    /// The value of each anchor, or `None` while that value is still being parsed. An alias to such
+    /// an unfinished value, as in `&a [*a]`, would expand forever.
     anchors: HashMap<usize, Option<Rc<Node>>>,
     keys: Keys,
     root: Option<Rc<Node>>,

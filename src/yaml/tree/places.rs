@@ -5,8 +5,9 @@ use std::cell::Cell;
 
 use crate::diag::Span;
 
-/// The byte positions of characters and lines. The index stores one position for every [`STRIDE`]
-/// characters. One position per line would need too much memory if the text is mostly line breaks.
+/// An index for finding the byte offset and the line of a character. It has one entry for every
+/// [`STRIDE`] characters. An index with one entry per line would need too much memory for a text
+/// that is mostly line breaks.
 pub(crate) struct Places {
     marks: Vec<Mark>,
     /// The last requested character. The next request is usually for a character shortly after it.

@@ -1,12 +1,13 @@
-//! Parses very simple texts without the YAML parser. In these texts, each line has only one
-//! possible meaning.
+//! A fast parser for very simple YAML texts, in which each line has only one possible meaning.
 //!
-//! Each line is an entry of a map or an item of a list. Its value is a word, a quoted text on the
-//! same line, or a map of words in braces. The text contains only ASCII characters, and has no
-//! comments or empty lines. Most generated files look like this. The YAML parser needs about 150
-//! CPU instructions per byte, so it would spend most of the agent's startup time on these files.
-//! The YAML parser still reads all other texts, including those with mistakes. Both parsers return
-//! the same tree with the same positions. A test compares them.
+//! Each line is an entry of a map or an item of a list. The value is a word, a quoted string on the
+//! same line, or a map such as `{a: b}`. The text contains only ASCII characters, and has no
+//! comments or empty lines. Most generated files look like this.
+//!
+//! The full YAML parser needs about 150 CPU instructions per byte. Without this module, parsing a
+//! generated file would take most of the agent's startup time. The full parser still reads all
+//! other texts, including those with mistakes. Both parsers return the same tree with the same
+//! positions. A test compares them.
 
 use std::borrow::Cow;
 
@@ -68,7 +69,7 @@ enum Open {
 enum Wanted {
     /// The first entry of the document.
     Root,
-    /// The value of the key on the previous line. The number is the column of that key.
+    /// The value for a key that ended the previous line. The number is the column of that key.
     Below(usize),
     /// Another entry of an open list or map.
     More,
@@ -105,8 +106,8 @@ impl<T: Taker> Lines<'_, T> {
                 self.begin(line, column, of)
             }
             Wanted::Below(above) => {
-                // A list's dashes may be in the same column as the key that holds the list. The
-                // position of the list is then the position of its first item.
+                // A list's dashes may be in the same column as the key that holds the list. Such a
+                // list begins at its first item, two columns after the dash.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }
@@ -166,7 +167,7 @@ impl<T: Taker> Lines<'_, T> {
         self.taker.take(Event::Scalar(text, style, 0, None), span)
     }
 
-    /// A map of words in braces.
+    /// Reads a one-line map such as `{a: b, c: d}`. Each value must pass [`is_word`].
     fn braces(&mut self, line: Line<'_>, column: usize) -> Option<()> {
         let inside = line.rest(column).strip_prefix('{')?.strip_suffix('}')?;
         self.taker.take(Event::MappingStart(0, None), line.span(column, column + 1))?;
@@ -187,8 +188,8 @@ impl<T: Taker> Lines<'_, T> {
     }
 
     fn end(mut self) -> Option<()> {
-        // Leave the text to the full YAML parser if the last key has no value, or if there is no
-        // key.
+        // Give up if the last key has no value, or if there is no key. The full YAML parser handles
+        // these texts.
         matches!(self.wanted, Wanted::More).then_some(())?;
         while !self.open.is_empty() {
             self.close()?;
@@ -206,10 +207,12 @@ fn key(text: &str) -> Option<&str> {
     (is_word && (rest == ":" || rest.starts_with(": "))).then_some(key)
 }
 
-/// The longest key, in bytes. The YAML parser accepts at most 1024.
+/// The length limit for a key, in bytes. It must not exceed 1024, the limit of the full YAML
+/// parser.
 const KEY_MAX: usize = 256;
 
-/// Whether the text is a simple word, which YAML reads as the same unquoted scalar in any context.
+/// Whether the text is a simple word. YAML reads such a word as one unquoted scalar, wherever the
+/// word appears.
 fn is_word(text: &str) -> bool {
     let is_inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_./~+=-".contains(&byte);
     let first = text.bytes().next();

@@ -1,5 +1,5 @@
-//! Better error messages for invalid YAML. The parser often reports the line after the mistake, so
-//! this module searches the text for the mistake.
+//! Better error messages for invalid YAML. The parser's error often points one line below the
+//! mistake, so this module searches the text for the mistake itself.
 
 use crate::diag::{Diagnostic, Span};
 
@@ -40,8 +40,8 @@ pub(crate) fn named(text: &str) -> Option<String> {
 /// Converts a parser error at `span`, with a better message if the cause is found.
 pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let plain = Diagnostic::error(span, format!("not valid YAML: {info}"));
-    // Search the last two non-empty lines up to the error, because the parser may report a mistake
-    // one non-empty line too late.
+    // The parser may notice a mistake only on the following line. So search both the reported line
+    // and the line above it. Empty lines do not count.
     let lines = lines(text, span.line);
     let looked = lines.iter().rev().filter(|line| !line.text.trim().is_empty()).take(2);
     let looked: Vec<&Line<'_>> = looked.collect();

@@ -27,8 +27,8 @@ pub(crate) fn is_plain(
     }
 }
 
-/// Reports an error if the tag is not the expected core schema tag. `suffix` names that tag, such
-/// as `map`.
+/// Reports an error if a value has an unexpected tag. `suffix` is the name of the expected tag in
+/// YAML's core schema, such as `map` for `!!map`.
 pub(crate) fn expect(tag: Option<&Tag>, suffix: &str, span: Span, sink: &mut Findings) {
     let same = |tag: &Tag| tag.is_yaml_core_schema() && tag.suffix == suffix;
     if let Some(tag) = tag.filter(|tag| !same(tag) && !is_unspecific(tag)) {

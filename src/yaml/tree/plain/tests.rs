@@ -108,7 +108,8 @@ const PARTS: [&str; 22] = [
     "j: \"\\\"",
 ];
 
-/// Documents with this value in each possible position.
+/// Returns one YAML document for each place where `value` can appear, such as in a list or as a
+/// key.
 fn with_value(value: &str) -> [String; 6] {
     [
         format!("a: {value}\n"),
