@@ -80,7 +80,9 @@ fn processor() -> Duration {
     Duration::from_micros(time.num_microseconds().unsigned_abs())
 }
 
-/// A grammar for random templates: each letter with its expansions. Terminal expansions come first.
+/// A grammar for random templates. Each entry has a symbol such as `S`, a count, and the texts that
+/// can replace the symbol. These texts may contain further symbols. The count says how many of the
+/// first texts are still allowed at the depth limit.
 const GRAMMAR: &[(char, usize, &[&str])] = &[
     (
         'S',
@@ -138,7 +140,8 @@ const GRAMMAR: &[(char, usize, &[&str])] = &[
     ('B', 1, &["t", "T == T", "T < T", "T in T", "T in L", "T is endingwith T", "e.fields.map[T]"]),
 ];
 
-/// Expands a letter of `GRAMMAR` to template text. `choices` selects the expansions.
+/// Replaces a symbol of `GRAMMAR`, such as `S`, with template text. `choices` selects among the
+/// possible replacements. Any other character stays as it is.
 fn grown(letter: char, depth: usize, choices: &mut impl Iterator<Item = usize>) -> String {
     let Some((_, ends, forms)) = GRAMMAR.iter().find(|(own, ..)| *own == letter) else {
         return letter.to_string();

@@ -1,7 +1,8 @@
 //! Tests the output of `check` for graph files. For valid files, also tests the compiled graph.
 //!
-//! `tests/yaml/NAME.expected` is the expected output for `tests/yaml/NAME.yaml`. `QUORATE_BLESS=1`
-//! writes the expected files instead: read their diff before you commit it.
+//! `tests/yaml/NAME.expected` is the expected output for `tests/yaml/NAME.yaml`. With
+//! `QUORATE_BLESS=1`, the test overwrites the `.expected` files with the actual output. Read the
+//! diff before you commit it.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -49,7 +49,7 @@ impl Writer {
         Writer { end, good, thread }
     }
 
-    /// Waits until `more` additional writes have been acknowledged.
+    /// Waits until the number of acknowledged writes has grown by `more`.
     pub(crate) fn goes_on(&self, more: usize) {
         let wanted = self.good.load(Ordering::Relaxed) + more;
         let what = || format!("{more} more writes");

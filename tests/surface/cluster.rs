@@ -10,7 +10,8 @@ use super::support::etcd::{etcd, ports};
 use super::support::process::Process;
 use super::support::{PROGRAM, Site, state_of, wait_for};
 
-/// An agent of a cluster. When dropped, it gets a signal and time to stop its etcd.
+/// An agent of a cluster. Dropping this value sends SIGTERM and waits for the exit, so that the
+/// agent can stop its etcd.
 struct Host(Process);
 
 impl Host {
@@ -133,8 +134,9 @@ fn collected_file_fails_until_its_directory_exists() {
     });
 }
 
-/// Runs mgmt's uncorrected example, in which no resource creates the directory of the collected
-/// files.
+/// Runs an example from mgmt, the tool that quorate is modelled on. The example has a mistake: no
+/// resource creates the directory for the collected file. The file must fail until the test adds
+/// that directory to the graph.
 fn shipped(letter: &str) {
     let graph = |more: &str| {
         format!(

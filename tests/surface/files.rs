@@ -152,8 +152,8 @@ fn smallest_graph_converges() {
     converged("graph: g\nresources:\n  noop:\n  - name: n\n    comment: says nothing\nedges:\n");
 }
 
-/// A graph with the given file, a file `kept` and an exec. Only the given file differs between the
-/// old and the new graph.
+/// Returns a graph with two files and an exec. The parameter `file` is the name of the first file.
+/// The other two resources are always the same.
 fn half(file: &str) -> String {
     format!(
         "graph: g\nresources:\n  file:\n  - {{name: {file}, path: DIR/{file}, content: \

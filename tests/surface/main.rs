@@ -42,8 +42,8 @@ fn refused(graph: &str) -> String {
     said
 }
 
-/// The test that covers one of mgmt's examples: the path of the test's source file, and a text that
-/// this file must contain.
+/// A reference to a test: the path of a source file, and a string to find in that file. The string
+/// is usually the name of the test function.
 type Shown = (&'static str, &'static str);
 
 const ORDER: &str = "tests/surface/order.rs";
@@ -53,7 +53,8 @@ const DRIVEN: &str = "tests/surface/driven.rs";
 const CLUSTER: &str = "tests/surface/cluster.rs";
 const REFUSED: &str = "tests/surface/refused.rs";
 
-/// Examples that are not in the table of `refused.rs`.
+/// The name of each example graph of mgmt, with the test that covers the example here. `refused.rs`
+/// has a second table, for the examples that use unsupported features.
 const ROWS: [(&str, Shown); 49] = [
     ("autoedges1", (FILES, "fn files_come_after_their_managed_directory")),
     ("autoedges3", (REFUSED, "fn invalid_directory_is_rejected_beside_unsupported_kinds")),
@@ -106,8 +107,9 @@ const ROWS: [(&str, Shown); 49] = [
     ("timer2", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
 ];
 
-/// Shell tests of mgmt about YAML and about stopping an agent. The tests of mgmt's language, Go
-/// library and network interfaces do not apply to quorate.
+/// The name of each test script of mgmt, with the test that covers the same behaviour here. Only
+/// the scripts about YAML and about stopping an agent are listed. The others test mgmt's language,
+/// Go library and network interfaces, which quorate does not have.
 const SHELL_ROWS: [(&str, Shown); 29] = [
     ("t1", ("tests/cli.rs", "fn help_lists_commands_examples_and_exit_codes")),
     ("t2", (FILES, "fn graph_creates_and_removes_files")),

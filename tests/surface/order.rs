@@ -1,17 +1,18 @@
 //! Tests the order and the duration of commands in graphs that are shaped like chains, diamonds and
 //! fans.
 //!
-//! Where mgmt's examples sleep for ten seconds, these tests sleep for [`TEN`] milliseconds.
+//! The graphs come from the examples of the mgmt project, but their commands sleep for less time.
 
 use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// The sleep time that replaces the ten seconds of mgmt's examples, in milliseconds.
+/// How long a typical command sleeps, in milliseconds. The constant is named after the original
+/// examples, whose commands sleep for ten seconds.
 const TEN: u32 = 500;
 
-/// Seconds that a graph may take beyond its critical path on a busy machine. `cargo xtask bench
-/// timing` measures this time.
+/// How many seconds longer than its critical path a graph may run on a busy machine.
+/// `cargo xtask bench timing` measures the real overhead.
 const EXCESS_MAX: u64 = 5;
 
 /// Commands that record their start and end.
@@ -147,8 +148,8 @@ fn both_sides_of_a_diamond_run_at_once() {
     done.took("exec2", 3 * TEN);
 }
 
-/// A chain of three commands, and one independent command. They are named after the package and
-/// service resources that they stand in for.
+/// A chain of three commands, and one independent command. Names such as `pkg10` suggest a package
+/// or a service, but every step is an exec.
 const NAMED: Steps<'_> = Steps {
     steps: &[("pkg10", TEN), ("svc10", TEN), ("exec10", TEN), ("pkg15", TEN * 3 / 2)],
     edges: &[("pkg10", "svc10"), ("svc10", "exec10")],
@@ -193,8 +194,8 @@ fn command_waits_for_all_three_predecessors() {
     done.took("graph9", 2 * TEN);
 }
 
-/// Three commands run before one central command, and three more run after it. Another command is
-/// independent.
+/// Three commands run before one central command, and three more run after it. The command `alone`
+/// has no edges.
 const FANS: Steps<'_> = Steps {
     steps: &[
         ("a", TEN),

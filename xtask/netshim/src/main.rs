@@ -7,8 +7,8 @@
 //! When the program ends for any reason, packets pass without delay. The program prints `ready`
 //! once it is active.
 
-// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
-// `.cargo/config.toml`.
+// This variable holds the path of the checkout (see `.cargo/config.toml`). Because the code depends
+// on the variable, cargo rebuilds the program if the checkout moves.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 mod delay_queue;
@@ -72,8 +72,8 @@ fn run(asked: &Options) -> Result<(), String> {
     let end = asked.lasting.map(|lasting| Instant::now() + lasting);
     let devices = socket(None, DEVICES).map_err(failed("network devices"))?;
     let queue = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet queue"))?;
-    // Ignore errors: a smaller buffer also works, but some packets of a large burst then pass
-    // without delay.
+    // Ignore errors. The program also works with a smaller buffer, but then fails to delay some
+    // packets of a large burst.
     let _wide = net::sockopt::set_socket_recv_buffer_size_force(&queue, UNREAD);
     ask(&queue, &netlink::bind()).map_err(failed("the packet queue"))?;
     let tables = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet filter"))?;
@@ -131,8 +131,8 @@ fn accept(queue: &OwnedFd, packet: u32) -> Result<(), Errno> {
     net::send(queue, &netlink::accept(packet), SendFlags::empty()).map(|_| ())
 }
 
-/// Opens a netlink socket. If `protocol` is `None`, it uses `NETLINK_ROUTE`, which reports devices
-/// and routes.
+/// Opens a netlink socket. The protocol `None` means `NETLINK_ROUTE`, which sends notifications
+/// about network devices and routes.
 fn socket(protocol: Option<Protocol>, groups: u32) -> Result<OwnedFd, Errno> {
     let family = AddressFamily::NETLINK;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

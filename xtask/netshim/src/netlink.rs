@@ -14,13 +14,13 @@ const REQUEST: u16 = 1;
 const ANSWER: u16 = 4;
 /// `NLM_F_CREATE` and `NLM_F_APPEND`.
 const ADD: u16 = 0xc00;
-/// `NLMSG_ERROR`, which also reports success.
+/// `NLMSG_ERROR`, the kernel's answer to a request. The error code 0 means success.
 const ANSWERED: u16 = 2;
 /// `RTM_DELLINK`.
 const DEVICE_GONE: u16 = 17;
 /// `NFNL_SUBSYS_NFTABLES`.
 const TABLES: u16 = 10;
-/// `NFNL_SUBSYS_QUEUE` in the upper byte of a message type. `NFQNL_MSG_PACKET` is 0.
+/// The message type of a queued packet: `NFNL_SUBSYS_QUEUE << 8 | NFQNL_MSG_PACKET`.
 const PACKET: u16 = 3 << 8;
 /// `NFPROTO_IPV4`.
 const IPV4: u8 = 2;
@@ -29,7 +29,8 @@ const NESTED: u16 = 0x8000;
 /// The lengths of the netlink header and of the netfilter header.
 const HEADER_BYTES: (usize, usize) = (16, 4);
 
-/// Encodes a message. `number` fills the header's resource ID, whose meaning depends on `kind`.
+/// Encodes a netfilter message of the type `kind`. The parameter `number` becomes `res_id` in the
+/// netfilter header. For messages about a queue, this is the queue number.
 fn message(kind: u16, flags: u16, family: u8, number: u16, parts: &[Vec<u8>]) -> Vec<u8> {
     let body = parts.concat();
     let length = u32::try_from(HEADER_BYTES.0 + HEADER_BYTES.1 + body.len()).unwrap_or(u32::MAX);
@@ -85,7 +86,7 @@ pub(crate) fn bind() -> Vec<u8> {
 }
 
 /// Encodes a rule that sends all packets of a chain to the queue. If no program reads the queue,
-/// the packets pass. The rule uses the older `NFQUEUE` target, because fewer kernels support the
+/// the packets pass. The rule uses the older `NFQUEUE` target, which more kernels support than the
 /// `queue` expression of nftables.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
     // The queue number, the number of queues (1) and NFQ_FLAG_BYPASS, padded to eight bytes.

@@ -106,8 +106,8 @@ fn etcd() -> anyhow::Result<PathBuf> {
     fs::canonicalize(etcd).context("cannot find the etcd binary")
 }
 
-/// The rows of a benchmark's result table. Each row has a name, a flag and a function that measures
-/// the row. The flag says whether the row is measured by default.
+/// The measurements that a benchmark offers, one per row of its result table. Each tuple holds the
+/// name, whether the measurement runs by default, and the function to call.
 type Rows<T> = [(&'static str, bool, T)];
 
 /// Selects the rows in `named`, or the default rows if `named` is empty.

@@ -20,7 +20,7 @@ pub(super) struct Row {
     /// The unit of all numbers in this row.
     pub(super) unit: &'static str,
     pub(super) ours: f64,
-    /// The name and the measured value of each other tool.
+    /// The results of the tools that quorate is compared with, as pairs of name and value.
     pub(super) peers: Vec<(&'static str, f64)>,
     /// The best result that is possible on this machine.
     pub(super) limit: Option<f64>,
@@ -72,7 +72,7 @@ const GOALS: [(&str, usize, Goal); 31] = [
     ("G14 idle", ANY, goal("G3", 0.0, None)),
 ];
 
-/// Placeholder size for goals that apply to every size.
+/// A wildcard for the size in [`GOALS`]. Such a goal applies to workloads of every size.
 const ANY: usize = 0;
 
 const fn goal(name: &'static str, most: f64, ratio: Option<f64>) -> Goal {

@@ -1,6 +1,6 @@
 //! Runs graphs whose steps do nothing but sleep. Measures the time by which each run exceeds the
-//! graph's critical path. The graphs are shaped like the chains, diamonds and fans in mgmt's timing
-//! examples, but their steps sleep for less time.
+//! graph's critical path. The graphs are chains, diamonds and fans from the examples of the mgmt
+//! project, with shorter sleep times.
 
 use std::fs;
 use std::path::Path;
@@ -11,9 +11,10 @@ use anyhow::{Context, bail};
 
 use super::table::Spread;
 
-/// The unit of sleep time. This duration replaces a ten-second sleep in mgmt's examples.
+/// How long a typical step sleeps. The constant is named after the original examples, whose steps
+/// sleep for ten seconds.
 const TEN: Duration = Duration::from_millis(500);
-/// The goal: a graph takes at most this much longer than its critical path.
+/// The goal for the overhead, which is the run time of a graph minus its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
 /// The maximum number of rounds. It is low, because each run of a graph takes seconds.
 const ROUNDS_MAX: u32 = 5;

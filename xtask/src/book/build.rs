@@ -57,7 +57,9 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
         }
     }
     let out = args.folder(library)?;
-    // Always allow the default folder, even if an interrupted build has left it incomplete.
+    // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
+    // Skip this check for the default folder. After an interrupted build, that folder could fail
+    // the check.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \
@@ -96,7 +98,8 @@ fn replaceable(out: &Path) -> bool {
     empty || (has(".nojekyll") && has("toc.html") && !has(".git"))
 }
 
-/// Builds this program with mdBook included, and runs the same subcommand in that build.
+/// Compiles xtask again with the feature `book`, which includes mdBook. Then runs `book build` with
+/// the new binary.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     // Build with `--workspace`, as all other builds do. Cargo then selects the same library
     // features as in those builds, and does not recompile the libraries.
@@ -206,8 +209,8 @@ fn plain(_library: &Library, _out: &Path) -> anyhow::Result<Vec<String>> {
     anyhow::bail!("this program was built without mdBook")
 }
 
-/// Builds the pages a second time as `mdbook build` would, with the preprocessor command in
-/// book.toml. Reports the files that differ.
+/// Checks that a plain `mdbook build` gives the same pages, and reports the files that differ. That
+/// build uses the preprocessor command from book.toml.
 #[cfg(feature = "book")]
 fn plain(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     use mdbook_driver::MDBook;

@@ -20,7 +20,7 @@ use crate::project::REDACTIONS;
 /// The locations of a book's sources and generated files.
 #[derive(Debug)]
 pub(crate) struct Library {
-    /// The folder that contains the book's folder. Paths in chapters are relative to it.
+    /// The parent of the book's folder. Paths in chapters are relative to this parent.
     root: PathBuf,
     /// The name of the book's folder.
     folder: String,
@@ -34,8 +34,8 @@ pub(crate) type Files = BTreeMap<String, FileRecord>;
 /// A chapter with the page that shows it.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
-    /// Path below the book's `src`. If the page is an example, this is the path of its README from
-    /// the root.
+    /// The path of the page, relative to the book's `src`. For an example, the path of its README,
+    /// relative to [`Library::root`].
     pub(crate) path: String,
     /// The chapter on this page.
     pub(crate) chapter: Chapter,
@@ -89,7 +89,8 @@ impl Library {
         self.root == paths::root() && self.folder == "book"
     }
 
-    /// Adds `--book` to the commands in a hint, unless this is quorate's own book.
+    /// Inserts `--book FOLDER` into each `cargo xtask book` command in a message, so that the user
+    /// can copy the command. The book of this repository is the default, and needs no such flag.
     pub(crate) fn hint(&self, text: &str) -> String {
         if self.is_own() {
             return text.to_owned();
@@ -103,8 +104,7 @@ impl Library {
         text.replace("cargo xtask book", &format!("cargo xtask book --book {folder}"))
     }
 
-    /// Formats a drift (a difference between a chapter and its output or record) for the terminal.
-    /// Adds `--book` to the suggested command if needed.
+    /// Formats a [`Drift`] for the terminal. Adds `--book` to the suggested command if needed.
     pub(crate) fn report(&self, drift: &Drift) -> String {
         Drift { next: self.hint(&drift.next), ..drift.clone() }.report()
     }
@@ -144,7 +144,8 @@ impl Library {
         fs::read_to_string(self.root.join(path))
     }
 
-    /// Writes a text file by its path from the root, unless it already has that text.
+    /// Writes `text` to the file at `path`, which is relative to [`Self::root`]. Does nothing if
+    /// the file already has this content.
     pub(crate) fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
         if self.read(path).is_ok_and(|old| old == text) {
             return Ok(());
@@ -224,7 +225,8 @@ impl Library {
         }
     }
 
-    /// Whether the book has its own redaction rules. Only then is an unused rule an error.
+    /// Whether the book has its own redaction rules. Unused rules are reported only for such a
+    /// book.
     pub(crate) fn has_rules(&self) -> bool {
         self.root.join(self.inside("redactions.toml")).is_file()
     }
@@ -263,7 +265,7 @@ impl Library {
         names
     }
 
-    /// Records of chapters that are no longer in the book.
+    /// The names of the chapters that have recorded output, but are no longer in the book.
     pub(crate) fn orphans(&self, pages: &[Page]) -> Vec<String> {
         let mut names = self.recorded();
         names.retain(|name| pages.iter().all(|page| page.chapter.name != *name));
@@ -292,8 +294,8 @@ fn head(root: &Path) -> Option<String> {
     found.map(str::to_owned)
 }
 
-/// The name of a page, from its path below `src`. A page that starts by including an example's
-/// README is named after that example. The page and the example then share one record.
+/// Derives the name of a page from its path below `src`. If the page begins with the README of an
+/// example, the page gets the name of that example. Both then use the same file of recorded output.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

@@ -17,8 +17,8 @@ use super::runner::{Outcome, requirements};
 use crate::lab;
 use crate::project::{FIND_AGENT, VERSION};
 
-/// The name of the provenance file. It is written to the folder for generated files, and copied
-/// next to the built pages.
+/// The name of the file that holds the [`Stamp`]. The file is written to the folder for generated
+/// files, and copied next to the built pages.
 pub(crate) const FILE: &str = "provenance.json";
 /// Time limit for asking for a version.
 const ASK: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ pub(crate) struct Stamp {
     pub(crate) started: String,
     /// When the run ended, in UTC.
     pub(crate) ended: String,
-    /// Digest of the recorded output of all chapters that the run compared.
+    /// One digest over the recorded output of all chapters, taken when the run began.
     pub(crate) records: String,
     /// Versions of the agent, etcd, busybox, the kernel and the container engine.
     pub(crate) versions: BTreeMap<String, String>,
@@ -60,7 +60,8 @@ pub(crate) struct Stamp {
 const PROGRAMS: [(&str, &str, &str); 3] = [
     ("agent", FIND_AGENT, VERSION),
     ("etcd", "\"$(command -v etcd)\"", "etcd --version | head -n 1"),
-    // busybox computes the digest, so `/proc/self/exe` is busybox itself.
+    // This path is passed to `sha256sum`, which is part of busybox in the nodes. For that process,
+    // `/proc/self/exe` is the busybox binary.
     ("busybox", "/proc/self/exe", "busybox | head -n 1"),
 ];
 
@@ -95,7 +96,7 @@ impl Stamp {
     }
 }
 
-/// Starts the stamp of a run that begins now.
+/// Creates the [`Stamp`] for a verification that begins now. [`finish`] adds the results later.
 pub(crate) fn begin(library: &Library) -> Stamp {
     let mut stamp = Stamp {
         commit: library.commit().unwrap_or_default(),
@@ -143,13 +144,15 @@ pub(crate) fn finish<'a>(
     fs::write(folder.join(FILE), text).context("cannot write the provenance")
 }
 
-/// The stamp of the last full run, whatever its commit.
+/// Reads the [`Stamp`] of the last verification of the whole book. The stamp may belong to another
+/// commit.
 pub(crate) fn last(library: &Library) -> Option<Stamp> {
     let text = fs::read_to_string(library.work().join(FILE)).ok()?;
     serde_json::from_str(&text).ok()
 }
 
-/// The stamp of the last full run, if that run used the current records and the current commit.
+/// Like [`last`], but returns `None` if the commit or the recorded output has changed since that
+/// verification.
 pub(crate) fn current(library: &Library) -> Option<Stamp> {
     let stamp = last(library)?;
     let here = library.commit()?;

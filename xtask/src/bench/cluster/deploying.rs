@@ -16,7 +16,8 @@ use crate::processes::hosts::Host;
 use crate::processes::until;
 use crate::processes::usage::Usage;
 
-/// The numbers of agents to measure with. All agents apply deploys, and three of them are voters.
+/// The number of agents in each measurement. Every agent receives the deploys, but only three are
+/// voters.
 const AGENTS: [usize; 2] = [3, 100];
 /// The number of files in a timed deploy, and the size of each file in bytes. Each deploy makes
 /// every file one byte longer.
@@ -29,7 +30,8 @@ const MANY: usize = 300;
 const QUIET: Duration = Duration::from_secs(2);
 /// The key prefixes for deploy data and for deploy records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
-/// The keys that the baseline script writes in place of [`KEYS`].
+/// The keys for the baseline, which writes the same data directly to etcd. They correspond to the
+/// two prefixes in [`KEYS`].
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
 /// A directory to deploy. Each agent copies the deployed files into its working directory.
@@ -129,9 +131,10 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the time to write the files of a deploy. The baseline script does not write these
-/// files. This function replaces the files of all hosts, with one thread per processor. It uses no
-/// agents and no etcd.
+/// Measures how much of a deploy's time is needed just to write the files. The agents have to do
+/// this work, but the baseline that they are compared with only writes to etcd.
+///
+/// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
     let replace = |first: usize| -> std::io::Result<()> {
@@ -164,13 +167,13 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
 }
 
-/// Watches `prefix`. The returned channel receives the arrival time of each event whose key begins
-/// with `key`.
+/// Opens an etcd watch on `prefix`. Whenever an event arrives for a key that begins with `key`,
+/// sends the current time to the returned channel.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // Events contain the key in base64, which encodes three bytes at a time. Shorten `key` to a
-    // multiple of three bytes, because the encoding of the leftover bytes would not match the
-    // event.
+    // The events contain their keys in base64, and `key` may be only the start of such a key.
+    // Base64 encodes groups of three bytes, so the encoding of an incomplete group depends on the
+    // bytes that follow. Search only for the complete groups.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {
@@ -183,8 +186,9 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Writes the bytes of the newest deploy with two requests. Returns the time until every watch has
-/// received both writes.
+/// Measures the baseline for a deploy. Copies the two values of the newest deploy to the keys in
+/// [`PLAIN`], with one request each. Returns the time until all `watches` have received the second
+/// write.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {
         let found = member.ask("/v3/kv/range", &range(prefix), FAILED)?;

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-/// Size of a file system. It is enough for etcd's log, and unused space takes no room on the real
-/// disk.
+/// The size of each [`Disk`], which is enough for etcd's log. The image is a sparse file, so unused
+/// space takes no room on the real disk.
 const BYTES: u64 = 512 << 20;
 
 /// A mounted file system. Dropping it unmounts it.

@@ -65,7 +65,8 @@ pub(super) fn in_any_order(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the time from the last start until all hosts are voters and serve clients.
+/// Starts 3, 5 or 7 agents in random order, with random pauses. Then measures the time until all
+/// hosts are voters and serve clients.
 fn one(bench: &Bench, seed: u64) -> anyhow::Result<Duration> {
     let mut dice = Dice::new(seed);
     let size = [3, 5, 7][dice.index(3)];

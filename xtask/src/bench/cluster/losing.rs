@@ -95,9 +95,11 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until all members have the list of voters on disk. This needs further writes, because etcd
-/// saves its commit index only together with the next log entry. If a member is killed before it
-/// writes that entry, the member restarts with an outdated list of voters.
+/// Waits until every member would still know all voters after a restart.
+///
+/// A change of the voters is an entry in etcd's log. On restart, etcd applies the log only up to
+/// its saved commit index. It saves that index only together with a later entry, so this function
+/// makes further writes.
 fn settle(members: &[Gateway]) -> anyhow::Result<()> {
     for _ in 0..2 {
         let first = members.first().context("no hosts")?;
@@ -130,8 +132,8 @@ fn back(
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 
-/// Repeats three measurements: forming a cluster, growing it, and losing its leader. This time,
-/// etcd uses a short heartbeat interval and a short election timeout.
+/// Measures how long it takes to form a cluster, to grow it, and to replace a killed leader. Unlike
+/// in the other measurements, etcd uses a short heartbeat interval and a short election timeout.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
     forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;

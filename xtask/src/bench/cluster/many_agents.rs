@@ -22,7 +22,7 @@ const APART: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_secs(30);
 /// Time limit for all agents to claim their host names in the store.
 const CLAIMED: Duration = Duration::from_secs(120);
-/// How long to wait until a dead agent loses its claim on its host name. This is more than twice
+/// How long to wait for the lease on a dead agent's host name to expire. This is more than twice
 /// the duration of the lease.
 const ENDED: Duration = Duration::from_secs(30);
 /// The keys with which agents claim their host names.
@@ -52,7 +52,7 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
 }
 
 /// Starts `count` agents, the first three as voters, and waits until all have claimed their host
-/// names. Returns the hosts, and how long the agents without a vote needed to join.
+/// names. Returns the hosts, and the time that the agents without a vote took to join.
 pub(super) fn joined(bench: &Bench, count: usize) -> anyhow::Result<(Vec<Host>, Duration)> {
     let (programs, folder) = (&bench.programs, bench.fresh()?);
     let mut hosts = Host::set(count, &folder)?;

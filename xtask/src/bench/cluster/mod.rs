@@ -130,8 +130,8 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     println!("{:28} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
         bench.programs.timers = (name == "G16").then_some(SHORT);
-        // These rows may run their agents as several users. Those users cannot read the private
-        // keys, so the agents run without TLS.
+        // The benchmarks A25 and A27 start so many agents that they may need several user IDs.
+        // Other users cannot read the private keys, so these two benchmarks run without TLS.
         let unused = bench.programs.certificates.take_if(|_| ["A25", "A27"].contains(&name));
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();
@@ -152,7 +152,8 @@ fn row(name: &str, figures: Vec<Duration>, bar: &str) -> Option<Duration> {
     spread.map(|it| it.median)
 }
 
-/// Prints the times of the agents and of the script, and compares their medians.
+/// Prints two rows of measured times, and the ratio of their medians. `agents` was measured with
+/// quorate, and `least` with the baseline script, which uses only etcd.
 fn pair(name: &str, agents: Vec<Duration>, least: Vec<Duration>, bar: &str) {
     let ours = row(&format!("{name}, agents"), agents, bar);
     let least = row(&format!("{name}, script"), least, "");
@@ -192,7 +193,7 @@ impl Bench {
         Ok(hosts)
     }
 
-    /// A new cluster that the baseline script forms without agents.
+    /// Starts a cluster of plain etcd processes without agents, as a baseline.
     fn scripted(&self, size: usize) -> anyhow::Result<Vec<Host>> {
         let mut hosts = Host::set(size, &self.fresh()?)?;
         script(&self.programs, &mut hosts, size)?;

@@ -10,7 +10,7 @@ use super::{Bench, FAILED, gateways, leader, row, write_gaps};
 use crate::processes::hosts::{Host, serving};
 use crate::processes::until;
 
-/// The sequence of sizes that the cluster is resized to.
+/// The desired sizes that the benchmark sets, in order.
 const STEPS: [usize; 6] = [3, 5, 7, 5, 3, 1];
 /// Number of hosts in the cluster that is resized.
 const HOSTS: usize = 7;
@@ -22,8 +22,10 @@ const SPARES: &str = "/quorate/1/volunteer/";
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
 /// Measures how long a follower, the leader and the last remaining host need to stop after SIGINT.
-/// Records the longest gap between two writes during these stops. Also measures how soon a second
-/// or third SIGINT stops the leader while the other hosts are frozen.
+/// Records the longest gap between two writes during these stops.
+///
+/// Also measures a forced stop: the leader receives two or three SIGINTs while the other hosts are
+/// frozen.
 pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
     let (mut follower, mut led, mut last, mut gaps) = (vec![], vec![], vec![], vec![]);
     for _ in 0..bench.rounds {

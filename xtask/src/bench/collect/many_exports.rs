@@ -86,7 +86,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // Publishing is complete at the last watch event, so use the time of that event.
+        // The watch `closed` may have received several events. The last one marks the end of
+        // publishing.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }

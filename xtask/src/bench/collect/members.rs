@@ -109,8 +109,8 @@ impl Client {
         self.0.ask("/v3/kv/txn", &json!({"success": puts}), PATIENCE).map(drop)
     }
 
-    /// Watches a prefix and reports when each change arrives. If `file` is given, the watcher
-    /// writes each change into that file before reporting it.
+    /// Watches a prefix, and sends the time of each change to the returned channel. If `file` is
+    /// given, each change is first written to that file.
     pub(super) fn watch(
         &self,
         prefix: &str,

@@ -131,7 +131,7 @@ impl Bench {
         Ok((Members::start(&self.etcd, &folder)?, folder))
     }
 
-    /// Prepares an agent that runs no etcd of its own, and uses the members at the URLs in `seeds`.
+    /// Prepares an agent that runs no etcd of its own. The agent connects to the URLs in `seeds`.
     fn agent(&self, seeds: &str, folder: &Path, name: &str) -> Agent {
         let flags = ["--hostname", name, "--no-server", "--seeds", seeds];
         Agent::new(&self.agent, &folder.join(name), &flags)
@@ -142,8 +142,9 @@ impl Bench {
         self.rows.push(row);
     }
 
-    /// Adds the latency rows: p50 and p99 of all hosts, and p50 of the slowest host in each round.
-    /// `limit` is the baseline, measured with one plain watch per host.
+    /// Adds three latency rows to the table. The first two are p50 and p99 over all hosts and
+    /// rounds. The third takes only the worst latency of each round, and shows the median of these
+    /// values. `limit` is the baseline, measured with one plain watch per host.
     fn add_times(
         &mut self,
         names: [&'static str; 3],

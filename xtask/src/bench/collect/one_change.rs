@@ -24,8 +24,8 @@ const EACH: usize = 10;
 const AT_ONCE: usize = 10;
 /// How long the idle cluster is observed. Each host renews its lease at least once in this time.
 const QUIET: Duration = Duration::from_secs(25);
-/// Pause between two changes. It is just over a second, because agents report their progress to the
-/// store up to a second after a change.
+/// Pause between two changes. Agents write their progress to the store up to a second after a
+/// change. The pause is slightly longer, so that these writes do not slow down the next change.
 const GAP: Duration = Duration::from_millis(1100);
 /// The gRPC methods for renewing leases and for checking idle watches.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];
@@ -82,7 +82,8 @@ fn collectors(bench: &Bench, seeds: &str, count: usize) -> anyhow::Result<(Vec<A
     Ok((all, alone))
 }
 
-/// Counts the messages of an idle cluster, except for keep-alives of leases and watches.
+/// Counts the messages of an idle cluster. Lease renewals and the keep-alive messages of watches
+/// are not counted.
 fn idle(members: &Members, count: usize) -> anyhow::Result<Row> {
     let (before, sent, received) = (members.messages()?, members.sent()?, members.received()?);
     std::thread::sleep(QUIET);

@@ -1,5 +1,6 @@
 //! Measures how long an edit on the exporting host takes to reach the files on the collecting
-//! hosts. The baseline has one plain watch per host. Each watch writes every change to a file.
+//! hosts. For comparison, a baseline replaces each agent with a plain etcd watch that saves every
+//! new value in a file.
 
 use std::fs;
 use std::path::Path;
@@ -14,9 +15,11 @@ use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// Pause per collecting agent. The pause between two values is at least this duration times the
-/// number of collecting agents. More agents need a longer pause, because each agent reports its
-/// progress to all other agents within a second.
+/// The pause before each edit of the export, per collecting agent. For 100 agents, this gives 1.1
+/// s.
+///
+/// Up to a second after an edit, every agent reports its progress to all other agents. With many
+/// agents, these reports would slow down the next edit.
 const GAP_EACH: Duration = Duration::from_millis(11);
 
 /// Measures the baseline. One etcd client writes a key. Several other clients watch that key and
@@ -82,7 +85,8 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
             times.0.push(files.until_all_hold(&text, began)?);
         }
         let bytes = (members.sent()? - before) / (f64::from(bench.rounds) * count as f64);
-        // Stop the agents first, because their leases could disturb the measurement.
+        // Stop the agents before measuring the baseline. They would keep etcd busy with lease
+        // renewals.
         drop((exporter, all));
         let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
         let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;

@@ -227,8 +227,8 @@ fn total_calls(summary: &str) -> Option<u64> {
     total.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// S6: measures how soon after its start a tool writes the first file, writes the last file, and
-/// exits.
+/// Scenario S6: starts each tool, and measures the time until the first file, until the last file,
+/// and until the exit.
 fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     let peers = plan.peers(n);
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(&peers).cloned().collect();
@@ -263,8 +263,8 @@ fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the times at which the first file appeared, the last file appeared, and the process
-/// exited.
+/// Runs a tool once and returns three durations: until the first file appeared, until the last file
+/// appeared, and until the process exited.
 fn touches(plan: &Plan, tool: &Tool, n: usize) -> anyhow::Result<[Duration; 3]> {
     let folder = plan.fresh(tool.name)?;
     let target = folder.join("target");

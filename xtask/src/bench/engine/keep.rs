@@ -132,8 +132,8 @@ pub(super) fn spread(
         .collect()
 }
 
-/// S8: measures how soon the agent applies graph edits and repairs files while another resource is
-/// busy.
+/// Scenario S8: measures two reaction times while one resource keeps the agent busy. One is the
+/// time to repair a damaged file. The other is the time to apply an edit of the graph file.
 pub(super) fn react(
     agent: &Path,
     folder: &Path,

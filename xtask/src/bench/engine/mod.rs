@@ -76,7 +76,7 @@ struct Plan {
     peers: Vec<Tool>,
     options: Options,
     sizes: Vec<usize>,
-    /// How many times a file repair or a reaction time is measured.
+    /// The number of samples for each latency, such as the time to repair a damaged file.
     rounds: u32,
     /// The folder for all files of this run.
     folder: PathBuf,

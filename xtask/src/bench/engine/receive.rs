@@ -38,7 +38,8 @@ impl Received {
         Ok(Received { file: received.join("value"), folder: received })
     }
 
-    /// Sends one value after the other and measures how long each takes.
+    /// Sends one value per round with `give`. Returns how long each value took to appear in the
+    /// receiving file.
     fn measure(
         &self,
         agent: &Agent,

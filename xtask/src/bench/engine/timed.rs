@@ -72,8 +72,8 @@ pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> 
     Ok(Figure { wall, cpu, peak_kib: peak_kib.unwrap_or(0), foreign: foreign.min(100.0) })
 }
 
-/// Combines several runs: the median of each time, the highest peak memory, and the mean load from
-/// other programs.
+/// Combines several runs into one result. Takes the median wall time, the median CPU time, the
+/// highest peak memory, and the mean load from other programs.
 pub(super) fn median(figures: &[Figure]) -> Option<Figure> {
     let middle = |part: fn(&Figure) -> Duration| middle(figures.iter().map(part).collect());
     Some(Figure {

@@ -28,7 +28,7 @@ pub(super) struct Tool {
     pub(super) language: Language,
     pub(super) program: PathBuf,
     /// The maximum number of files for this tool. With more files, a slow tool would take minutes.
-    /// `--all-peers` lifts the limit.
+    /// The flag `--all-peers` lifts this limit for all tools.
     pub(super) most: usize,
 }
 

@@ -137,7 +137,7 @@ pub(super) fn puppet(shape: Shape, n: usize, target: &Path) -> String {
     text
 }
 
-/// States for `salt-call`.
+/// Returns the workload as a Salt state file, for `salt-call`.
 pub(super) fn salt(shape: Shape, n: usize, target: &Path) -> String {
     let target = target.display();
     let mut text = String::new();

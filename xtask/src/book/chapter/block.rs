@@ -86,7 +86,7 @@ pub(crate) enum Action {
         /// Text under the picture.
         caption: String,
     },
-    /// Shows a table of schema fields or a picture of a graph. The agent generates both.
+    /// Shows something that the agent generates: a table of schema fields, or a picture of a graph.
     Made {
         /// The table or picture.
         made: Made,
@@ -163,7 +163,7 @@ pub(crate) enum Mode {
 pub(crate) enum Stderr {
     /// Mixed with standard output, in the order written.
     Join,
-    /// After standard output, below a separate line: [`SECOND`].
+    /// Standard error is shown after standard output, under the heading `stderr:` ([`SECOND`]).
     Split,
     /// Discarded.
     Drop,
@@ -175,8 +175,8 @@ pub(crate) const SECOND: &str = "stderr:";
 /// One command with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// The command, with continuation lines joined by newlines. Empty in a block that stops a
-    /// command.
+    /// The command, with continuation lines joined by newlines. A block with the attribute `stop`
+    /// only ends a background command. In such a block, this string is empty.
     pub(crate) command: String,
     /// The line index of the command.
     pub(crate) line: usize,

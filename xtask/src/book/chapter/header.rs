@@ -23,14 +23,16 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) enum Agents {
     /// Each node starts its agent with an empty graph.
     Running,
-    /// Each node starts its agent without a graph file, so that the agent applies deploys.
+    /// Each node starts its agent without a graph file. Such an agent gets its graph from
+    /// `quorate deploy`.
     Empty,
     /// The chapter's blocks start the agents.
     Manual,
 }
 
 impl Agents {
-    /// Converts this header value to the `Agent` setting for creating the nodes.
+    /// Converts this value to the equivalent [`Agent`], the type that is used when the nodes are
+    /// created.
     pub(crate) fn of_node(self) -> Agent {
         match self {
             Agents::Running => Agent::Running,
@@ -46,7 +48,7 @@ pub(crate) enum Making {
     /// The runner creates the cluster before the first block.
     Fresh,
     /// The chapter creates the cluster itself, with `cargo xtask` commands in its `host` blocks.
-    /// The runner only removes it.
+    /// The runner still removes the cluster at the end.
     Page,
     /// There is no cluster: the chapter has nothing to run.
     Nothing,
@@ -68,7 +70,7 @@ pub(crate) enum Need {
 }
 
 impl Need {
-    /// All features, with their names in a header.
+    /// All features. Each comes with the name that a chapter header uses for it.
     pub(crate) const ALL: [(&str, Need); 5] = [
         ("engine", Need::Engine),
         ("partition", Need::Partition),

@@ -1,8 +1,8 @@
 //! Opens the built pages in a real browser: in phone and desktop size, with light and dark colours.
 //!
-//! No page may be wider than the screen, print a message to the console or request anything outside
-//! its folder. Both colour schemes must have the same layout, and each recorded block must show its
-//! recorded output.
+//! A page fails if it is wider than the screen, prints a message to the console, or requests
+//! anything outside its folder. Both colour schemes must have the same layout, and each recorded
+//! block must show its recorded output.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -25,10 +25,10 @@ use crate::paths::Exit;
 const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// The size of a phone.
 const PHONE: (u32, u32) = (390, 844);
-/// The size of a desktop window.
+/// The size of the browser window on a desktop computer.
 const DESK: (u32, u32) = (1440, 900);
-/// The views of each page. Each dark view must directly follow the light view that it is compared
-/// with.
+/// The combinations of size and colour scheme in which each page is opened. Each dark entry is
+/// compared with the light entry directly before it.
 const VIEWS: [View; 4] = [
     View { name: "phone-light", size: PHONE, phone: true, dark: false },
     View { name: "phone-dark", size: PHONE, phone: true, dark: true },
@@ -108,8 +108,8 @@ pub(crate) fn check(
     Ok(wrong)
 }
 
-/// Tests the book's search by looking up a word that occurs only in recorded output. Returns a
-/// description of the test for the summary line.
+/// Checks that the book's search also covers the output of commands. Searches for a word that
+/// occurs only in such output. Returns a description of the test for the summary line.
 fn search(
     tab: &mut Tab,
     library: &Library,
@@ -147,8 +147,9 @@ fn search(
     Ok(format!("a search for `{word}`, which occurs only in output, finds {name}"))
 }
 
-/// Finds a word that occurs in one recorded output but not in the Markdown of any chapter. Such
-/// words exist where the chapter has a wildcard in place of the real output.
+/// Picks a word for testing the search, and the page where the search must find it. The word occurs
+/// in the recorded output of that page only, and in no chapter's Markdown. Such words exist where a
+/// chapter has a wildcard in place of the real output.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

@@ -17,10 +17,12 @@ use tempfile::TempDir;
 
 /// Time limit for a response from the browser. It is long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The browser reads messages from file descriptor 3 and writes them to file descriptor 4.
+/// A shell script that starts the browser. It moves stdin and stdout to the file descriptors 3 and
+/// 4, where the browser reads commands and writes responses.
 const PIPES: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null";
-/// The browser's flags. Nodes and CI run as root, and Chromium does not support its sandbox for
-/// root. Disabling the sandbox is safe, because the browser opens only the pages of this book.
+/// The browser's flags. Nodes and CI run as root, and Chromium starts as root only with
+/// `--no-sandbox`. Disabling the sandbox is safe, because the browser opens only the pages of this
+/// book.
 const FLAGS: [&str; 11] = [
     "--headless",
     "--remote-debugging-pipe",
@@ -98,7 +100,7 @@ impl Tab {
         Ok(tab)
     }
 
-    /// Uses this view for the pages that are opened next.
+    /// Sets the window size and the colour scheme for the pages that are opened next.
     pub(crate) fn view(&mut self, view: View) -> anyhow::Result<()> {
         let (width, height) = view.size;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1,

@@ -1,8 +1,8 @@
 //! Checks that the commands and flags in a chapter's prose exist.
 //!
 //! Only text in backticks is checked: commands of `quorate` and `cargo xtask`, their subcommands,
-//! and flags. A page that mentions a flag must also mention its command, so that the check notices
-//! when the flag is renamed.
+//! and flags. Several commands can have a flag with the same name. So a page that mentions a flag
+//! must also mention the command that the flag belongs to.
 
 use pulldown_cmark::{Event, Parser};
 
@@ -50,7 +50,8 @@ impl Programs {
     }
 
     /// Checks one inline code span that refers to the agent or the toolkit. Returns the error
-    /// message if the span is wrong. `named` are the subcommands that the page mentions.
+    /// message if the span is wrong. The parameter `named` lists the subcommands that the page
+    /// mentions.
     fn judge(&self, code: &str, named: &[Named<'_>]) -> Option<String> {
         for (name, program) in self.each() {
             let Some(rest) = code.strip_prefix(name).filter(|rest| starts(rest)) else { continue };
@@ -72,8 +73,9 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // Reject a flag whose command is not on the page. Otherwise, a rename could go
-            // unnoticed, because another command may still have a flag with the old name.
+            // It is not enough that some command has this flag. Suppose two commands have `--wait`,
+            // and the command on this page renames its flag. The page is then wrong, although
+            // `--wait` still exists.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -84,8 +86,11 @@ impl Programs {
         Some(unknown("flag", flag, &known))
     }
 
-    /// Returns the full command if `code` omits the program name, as in `cluster size 3`. Such text
-    /// is rejected, because the check could not detect a renamed subcommand in it.
+    /// Detects a command that lacks the program name, such as `cluster size 3`. Returns the full
+    /// form for the error message, here `quorate cluster size 3`.
+    ///
+    /// Chapters must use the full form. After a subcommand is renamed, an outdated short form would
+    /// look like any other text, and would go unreported.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);
@@ -97,8 +102,8 @@ impl Programs {
     }
 }
 
-/// Returns the full command if `code` is a bare subcommand name, and the page uses that subcommand
-/// elsewhere.
+/// Detects a subcommand that is written on its own, such as `size` on a page that also has
+/// `quorate cluster size`. Returns that longer form for the error message.
 fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     let verb = |one: &&Named<'_>| {
         let above = one.command.strip_suffix(code).unwrap_or_default();
@@ -248,8 +253,8 @@ mod tests {
         ] {
             assert_eq!(seen(text), Vec::<String>::new(), "{text}");
         }
-        // The flag exists, but not in any command on the page. This case also arises when a flag is
-        // renamed in just one command.
+        // `--no-wait` exists, but no command on these pages has it. A page gets into this state if
+        // its command loses the flag while another command keeps it.
         let ends =
             "--no-wait, but no command on this page has this flag; write it with its command";
         for text in

@@ -15,8 +15,8 @@ use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 /// wildcard.
 const WILDCARD: &str = "[..]";
 
-/// The text and the heading of a block. This type holds both the expected version and the version
-/// found on a page.
+/// The text and the heading of a block. The check compares two values of this type: one that is
+/// expected, and one that was found on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
     /// The anchor. `None` for files and hidden blocks.
@@ -55,8 +55,8 @@ pub(crate) fn differing(
         if let Some(what) = unlike(wanted, there) {
             found.push(format!("block {} ({}) {what}", block.label(), block.at));
         }
-        // Allow `[..]` if the recorded output contains it. In that case, the program really printed
-        // `[..]`.
+        // The wildcard `[..]` must not appear on a page, unless the program really printed these
+        // characters.
         let printed = wanted.text.contains(WILDCARD);
         if matches!(block.action, Action::Console(_)) && there.text.contains(WILDCARD) && !printed {
             found.push(format!("block {} ({}) shows {WILDCARD}", block.label(), block.at));
@@ -125,7 +125,8 @@ fn wanted(
     Some(Text { id, place: String::new(), text })
 }
 
-/// The whole file, which a page shows collapsed below an excerpt.
+/// For a block with an excerpt of a file, returns the whole file. The page has the whole file in a
+/// collapsed section below the excerpt.
 fn folded(block: &Block, files: &BTreeMap<String, FileRecord>) -> Option<Text> {
     let Action::File(shown) = &block.action else { return None };
     let file = files.get(&shown.path).filter(|_| !block.hide)?;
@@ -151,7 +152,8 @@ fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
     (place, lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Whether a picture or a table shows all of its recorded output. True for all other blocks.
+/// Whether the HTML of a block shows all of the block's recorded output. Checks only pictures and
+/// tables, and returns true for any other kind of block.
 fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
     let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
     let inside = |end: &str| {
@@ -221,8 +223,8 @@ mod tests {
     /// A chapter with its record, its files and its page.
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
-    /// Every page of the book, in the form that mdBook receives. mdBook leaves the embedded HTML
-    /// unchanged.
+    /// Renders every page of the book up to the point where mdBook takes over. The blocks are
+    /// already HTML at that point, and mdBook does not change them.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");

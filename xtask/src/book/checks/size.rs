@@ -4,7 +4,8 @@
 use crate::book::chapter::block::{Action, Chapter};
 use crate::book::records::compare::recorded;
 
-/// Limits for the contents of a book: mostly minimums, and two maximums.
+/// Limits that ensure that a book really tests the program. The book must have enough blocks that
+/// run commands, and few blocks that are hidden or never run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Minimum number of chapters with recorded output.
@@ -30,7 +31,8 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The limits for any other book. Such a book must run at least one block.
+/// The limits for every book except quorate's own. They only require one code block that runs a
+/// command.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,

@@ -27,7 +27,8 @@ pub(crate) struct Named<'a> {
 /// The help flag. Every command has it, so prose may mention it without a command.
 pub(crate) const HELP: &str = "--help";
 
-/// The flags of each subcommand in the completion script, and the flags that take a value.
+/// The flags that were found in the completion script. `flags` lists all flags by subcommand.
+/// `valued` has a pair of subcommand and flag for each flag that takes a value.
 #[derive(Default)]
 struct Options<'a> {
     flags: BTreeMap<&'a str, BTreeSet<&'a str>>,
@@ -140,8 +141,8 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Finds a subcommand named `verb` that accepts `next` as a subcommand or flag. Returns the
-    /// names of its parent commands.
+    /// Finds a command named `verb` at any depth. The parameter `next` must be one of its flags or
+    /// subcommands. Returns the names of the parent commands.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

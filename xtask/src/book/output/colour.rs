@@ -1,5 +1,6 @@
-//! Handles ANSI colour codes in terminal output. Records keep the codes, and plain text omits them.
-//! Pages render the colours as styled HTML, so that readers can still select the text.
+//! Handles ANSI colour codes in terminal output. The codes are kept in the recorded output, and
+//! removed where plain text is needed. On a page, the colours become styled HTML, so that readers
+//! can still select the text.
 
 use super::topology::escape;
 

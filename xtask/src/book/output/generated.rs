@@ -9,14 +9,15 @@ use serde_json::Value;
 use super::topology::escape;
 use crate::project::AGENT;
 
-/// Fields that every resource has. Only the table of `resource` lists them.
+/// Fields that every resource has. The book lists them once, in the table named `resource`, and
+/// omits them from the table of each kind.
 const COMMON: [&str; 6] = ["name", "meta", "hosts", "export", "hidden", "recv"];
 
 /// A table or picture that the agent generates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Made {
     /// A table of the fields of one definition in the JSON Schema. The string is the definition's
-    /// name, or `resource` for the fields that all resource kinds share.
+    /// name. The special name `resource` selects the fields that all resource kinds share.
     Fields(String),
     /// A picture of a graph. The string is the path of a graph file in the node, or `running` for
     /// the agent's current graph.
@@ -33,8 +34,8 @@ impl Made {
         }
     }
 
-    /// Converts the command's output to the lines that are recorded. Fails if the output does not
-    /// contain the table or picture.
+    /// Converts the output of [`Self::command`] to the lines that are recorded. Fails if the output
+    /// lacks the expected schema definition or SVG picture.
     pub(crate) fn lines(&self, output: Vec<String>) -> Result<Vec<String>, String> {
         match self {
             Made::Fields(part) => fields(part, &output.join("\n")),
@@ -143,7 +144,8 @@ fn form(field: &Value, definitions: &Value) -> String {
     }
 }
 
-/// The alternatives of [`form`], possibly with duplicates.
+/// Lists the types and values that a field accepts, such as `text` and `list`. The list may contain
+/// duplicates.
 fn forms(field: &Value, definitions: &Value) -> Vec<String> {
     if let Some(name) = field["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
         return match name {

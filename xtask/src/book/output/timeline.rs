@@ -1,5 +1,6 @@
-//! Draws a timeline that shows when each resource reached its state, and when `host` blocks ran.
-//! Each node has its own row, called a lane.
+//! Draws a timeline that shows when each resource reached its state. Each node has its own row,
+//! called a lane. The timeline also shows events: the times at which the chapter ran a `host`
+//! block.
 //!
 //! The picture shows the times of the recorded run. A comparison of two runs ignores the times. The
 //! nodes, resources, states and events must match.
@@ -16,9 +17,11 @@ const NAMES: f64 = 32.0;
 /// Height of a lane.
 const LANE: f64 = 34.0;
 
-/// Returns the text lines to record for a timeline. They describe the resource states on the nodes,
-/// and the `host` blocks listed in `events`. The times in `events` are Unix times in milliseconds.
-/// The returned times are milliseconds since the earliest entry.
+/// Converts the data of a timeline to text lines, which are stored as the recorded output. There is
+/// one line for each node, each event, and each resource on a node.
+///
+/// Each entry of `events` has a Unix time in milliseconds and the name of a code block. In the
+/// returned lines, all times are milliseconds since the start of the timeline.
 pub(crate) fn describe(
     statuses: &[(String, Option<Value>)],
     events: &[(u64, String)],
@@ -62,7 +65,8 @@ fn timeless(line: &str) -> String {
     words.map(|(_, word)| word).collect::<Vec<_>>().join(" ")
 }
 
-/// A resource's state change (a mark) or a `host` block (an event) in the picture.
+/// One point on the timeline. If `lane` is set, a resource on that node reached a state. Otherwise,
+/// the point is an event: the chapter ran a `host` block.
 struct Drawn<'a> {
     lane: Option<usize>,
     at: f64,

@@ -51,8 +51,10 @@ impl State {
 }
 
 /// Converts the nodes' statuses to the text lines that are recorded. There is one line for each
-/// node, one for each pair of nodes that cannot reach each other, and one for the leader. A status
-/// is `None` if the node is not running, and JSON null if the node is running without an agent.
+/// node, one for each pair of nodes that cannot reach each other, and one for the leader.
+///
+/// In `statuses`, a stopped node has `None`. A running node without an agent has
+/// `Some(Value::Null)`.
 pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     let mut roles: BTreeMap<&str, &str> = BTreeMap::new();
     let mut leader = None;
@@ -84,8 +86,9 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     lines
 }
 
-/// Pairs of running nodes that report each other as unreachable. If a node reaches no member at
-/// all, its own etcd is not running. Such a node is skipped.
+/// Pairs of running nodes that report each other as unreachable. Ignores a node that gets no answer
+/// from any etcd member, not even from its own. The cause is then a stopped etcd on that node, and
+/// not a network partition.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();
@@ -115,8 +118,8 @@ pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     plain(one) == plain(other)
 }
 
-/// Whether a record still matches the cluster. A running node without an agent also matches `down`,
-/// because older records did not distinguish the two states.
+/// Whether the recorded lines `then` still describe the current cluster, `now`. Older recordings
+/// say `down` for a running node without an agent, so this difference is accepted.
 pub(crate) fn fits(then: &[String], now: &[String]) -> bool {
     let older = |line: &String| match line.strip_suffix(State::NoAgent.word()) {
         Some(node) => format!("{node}{}", State::Down.word()),

@@ -24,7 +24,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) files: &'a BTreeMap<String, FileRecord>,
     /// The redaction rules, used to highlight placeholders.
     pub(crate) rules: &'a Rules,
-    /// The last full run of the book, if that run used the current records and the current commit.
+    /// When and how the whole book was last verified. `None` if it never was, or if the commit or
+    /// the recorded output has changed since then.
     pub(crate) stamp: Option<&'a Stamp>,
 }
 

@@ -26,8 +26,8 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
-        // Table rows scroll sideways. A row wraps only if it is long and its last cell is a
-        // sentence.
+        // A row of a table normally stays on one line, and the reader scrolls sideways. The
+        // exception is a long row without colours that ends in a sentence.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
             html.push_str(&format!("{}\n", inline(&line)));
@@ -62,15 +62,18 @@ pub(super) fn is_help(command: &str) -> bool {
     command.split_whitespace().last().is_some_and(|word| ["-h", "--help"].contains(&word))
 }
 
-/// Whether `next` is the continuation of `line` in a wrapped help text. This is assumed if the
-/// indentation matches and the first word of `next` would not have fitted on `line`. The wrapped
-/// text begins in the line `first`, at offset `start`.
+/// Guesses whether a help text was wrapped between `line` and `next`. This is assumed if the
+/// indentation matches, and the first word of `next` would not have fitted on `line`.
+///
+/// The parameter `first` is the first line of the paragraph. `start` is the offset of its last
+/// column, where the wrapped text begins.
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
-    // In a list of example commands, continuation lines and new entries have the same indentation.
-    // Treat `next` as a new entry if it has two columns, or if it starts with the same program name
-    // as `first`.
+    // In a list of example commands, the indentation does not distinguish a continuation from a new
+    // entry. Treat `next` as a new entry if it has a gap of two spaces, as between a command and
+    // its description. Do the same if `next` and `first` start with the same word, the program
+    // name.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

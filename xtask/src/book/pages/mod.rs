@@ -9,7 +9,8 @@ use super::library::Library;
 use super::provenance;
 use crate::paths::Exit;
 
-/// The texts of all pages, by path below the book's `src`. Every outdated record is an error.
+/// Renders all pages, and returns their texts by path below the book's `src`. The pages show the
+/// recorded output of their commands. Fails if any recorded output no longer matches its chapter.
 pub(crate) fn render_all(library: &Library) -> anyhow::Result<BTreeMap<String, String>> {
     let stamp = provenance::current(library);
     let rules = library.rules()?;

@@ -13,10 +13,10 @@ use crate::book::chapter::pattern::{Match, Op, Pattern, json};
 use crate::book::output::{timeline, topology};
 use crate::book::problem::At;
 
-/// Lines of a file to replace.
+/// An edit that replaces some lines in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Edit {
-    /// The first line to replace, or the line before which to insert.
+    /// Where the edit begins. The new lines are inserted before this line if `remove` is 0.
     pub(crate) at: At,
     /// Number of lines to remove.
     pub(crate) remove: usize,
@@ -53,7 +53,8 @@ pub(crate) fn edits(chapter: &Chapter, seen: &BTreeMap<usize, Seen>) -> Vec<Edit
     edits
 }
 
-/// The expected lines, after replacing those that no longer match.
+/// Returns the new expected output of a step, updated to match `actual`. Where possible, lines that
+/// still match are kept, including their wildcards. The other lines are taken from `actual`.
 pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<String> {
     let all = |lines: &[String]| lines.iter().map(|line| quote::printed(line)).collect();
     match console.how {
@@ -65,8 +66,9 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
-            // Lines match even if their spacing differs. Use the new spacing, so that the kept rows
-            // of a table line up with the replaced rows.
+            // This line differs at most in its spacing. Take the actual line anyway. If another row
+            // of a table has changed, the column widths may have changed too, and all rows should
+            // stay aligned.
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
@@ -97,8 +99,8 @@ pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
     lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
 }
 
-/// The records of a chapter after a run. A block keeps its old record if the block was not run, or
-/// if that record still matches.
+/// The recorded output of a chapter after a run. A block keeps its old recording if the block was
+/// not run, or if [`still_good`] accepts that recording.
 pub(crate) fn record(
     chapter: &Chapter,
     seen: &BTreeMap<usize, Seen>,
@@ -130,8 +132,9 @@ pub(crate) fn record(
     ChapterRecord { blocks, chapter, fences, files, schema: SCHEMA }
 }
 
-/// The digests of the code blocks to store in the record. A runnable block that is new or edited is
-/// left out until it has run. Until then, it is reported as a difference.
+/// Returns the digests of the chapter's code blocks, to be saved with the recorded output. Omits a
+/// new or edited block that can run, but did not run this time. Without its digest, later checks
+/// keep reporting that block as changed.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {
@@ -156,7 +159,9 @@ fn runs(block: &Block) -> bool {
     }
 }
 
-/// Whether a record was made for the current text of this block, and still matches the block.
+/// Whether the recorded output of a block can be kept. The block and the recording must both be
+/// unedited. The recorded output of commands must also match the block's expected output. For a
+/// picture or table, it must match the output of this run, if there is any.
 fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {
         return false;

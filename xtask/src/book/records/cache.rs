@@ -17,10 +17,12 @@ const RUNNER: &str = "1";
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 
-/// `cargo xtask test` sets this environment variable for the `xtask` commands that it starts. The
-/// value identifies the test run. The examples are also chapters of the book, so they would run
-/// twice without the variable. `book verify` uses the variable to skip examples that already passed
-/// in the same test run.
+/// An environment variable that identifies one run of `cargo xtask test`. That command sets the
+/// variable for the `xtask` commands that it starts.
+///
+/// A test run first checks the projects in `examples/`, and then the book, which includes the same
+/// examples as chapters. With this variable, `book verify` can skip the examples that already
+/// passed in the same run.
 pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
 
 /// The results of chapters, by name.
@@ -48,12 +50,13 @@ pub(crate) struct Around {
     pub(crate) rules: String,
     /// The digest of the inputs that the nodes' image was built from.
     pub(crate) image: String,
-    /// Digest of the xtask binary, which `host` blocks run.
+    /// The digest of the xtask binary. A chapter depends on this binary if it has a `host` block,
+    /// because such a block calls `cargo xtask`.
     pub(crate) toolkit: String,
 }
 
-/// The digest of everything that a chapter depends on. `inputs` holds the digest of each file that
-/// the chapter's `host` blocks use, keyed by path.
+/// The digest of everything that a chapter depends on. `inputs` has the path and the digest of each
+/// file that is used in a `host` block.
 pub(crate) fn key(
     chapter: &Chapter,
     files: &BTreeMap<String, FileRecord>,

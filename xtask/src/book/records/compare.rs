@@ -11,7 +11,7 @@ use crate::book::chapter::block::{Action, Block, Chapter, Console, Step};
 use crate::book::chapter::pattern::{Match, Op, Pattern, json};
 use crate::book::problem::At;
 
-/// The output of a block in this run, redacted.
+/// The output of a chapter's code block in this run, after the redaction rules were applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     /// The results of the block's commands, up to the first command that failed.
@@ -24,15 +24,16 @@ pub(crate) struct Seen {
     pub(crate) trouble: Option<String>,
 }
 
-/// A difference between a chapter and its output or record.
+/// A mismatch between a chapter and the output of its commands. That output is either from this run
+/// or recorded earlier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drift {
     /// The line of the chapter or file that differs.
     pub(crate) at: At,
     /// The name of the block or file.
     pub(crate) label: String,
-    /// The text that is printed after the label. It either describes the problem or gives details
-    /// such as the node, the exit code and the duration.
+    /// The text that is printed after the field `label`. It either describes the problem or gives
+    /// details such as the node, the exit code and the duration.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,
@@ -92,7 +93,8 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     Some(drift(at, trouble, Vec::new()))
 }
 
-/// A hidden step without expected lines may print anything.
+/// Whether the output of this step is ignored. This applies if the block is hidden from readers and
+/// the step lists no expected output.
 fn unchecked(block: &Block, step: &Step) -> bool {
     block.hide && step.expected.is_empty()
 }
@@ -190,9 +192,11 @@ fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
 }
 
-/// Reports code blocks that were added, edited or removed since the recording. Skips lines for
-/// which `reported` already has a difference. This is the only check that notices edits to hidden
-/// blocks, display-only blocks and the destinations of files.
+/// Reports code blocks that were added, edited or removed since the recording. Skips an added or
+/// edited block if the list `reported` already has an entry for it.
+///
+/// Some edits are noticed only by this check: edits to hidden blocks, to blocks that never run, and
+/// to the path where a block copies its file.
 fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<Drift> {
     let then: Vec<&str> = record.fences.iter().map(String::as_str).collect();
     let now: Vec<&str> = chapter.fences.iter().map(|fence| fence.digest.as_str()).collect();

@@ -3,8 +3,8 @@
 //! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
 //! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
 //! `{{re: REGEX}}` matches a regular expression. Two or more spaces match any run of two or more
-//! spaces, because table columns shift when a value is redacted or shorter. All other text matches
-//! literally.
+//! spaces, because the padding in a table depends on the length of its values. All other text
+//! matches literally.
 
 #[cfg(test)]
 mod tests;
@@ -42,12 +42,13 @@ pub(crate) struct Pattern {
     texts: Vec<String>,
 }
 
-/// One step of an alignment of expected and actual lines, in order.
+/// One step in a diff between the expected and the actual lines. The numbers are line indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     /// The expected line matches the actual line.
     Keep(usize, usize),
-    /// `Gap(at, from, to)`: the `...` in expected line `at` matches the actual lines `from..to`.
+    /// A `...` wildcard matches a range of actual lines. The fields are the index of the wildcard,
+    /// the start of the range, and its exclusive end.
     Gap(usize, usize, usize),
     /// The expected line was replaced by another line.
     Replace(usize, usize),
@@ -172,9 +173,12 @@ impl Pattern {
         merge_gaps(ops)
     }
 
-    /// The cheapest way to align the remaining lines, starting at expected line `at` and actual
-    /// line `line`. A `...` adds a small cost for each line that it matches. Otherwise, `...` would
-    /// hide a changed line that should be reported as a replacement.
+    /// Returns the cost and the first step of the cheapest diff between the remaining lines. These
+    /// begin at index `at` in the expected lines, and at index `line` in the actual lines.
+    ///
+    /// The wildcard `...` has a small cost for each line that it matches. Suppose a line next to
+    /// the wildcard has changed. The cost makes the diff show an [`Op::Replace`], instead of
+    /// dropping the old line and hiding the new line in the wildcard.
     fn cheapest(
         &self,
         cost: &[Vec<u32>],
@@ -216,7 +220,7 @@ impl Pattern {
     }
 }
 
-/// Merges consecutive `Gap` steps that belong to the same `...` line.
+/// Merges consecutive `Gap` steps that belong to the same wildcard.
 fn merge_gaps(ops: Vec<Op>) -> Vec<Op> {
     let mut merged: Vec<Op> = Vec::new();
     for op in ops {
