@@ -43,7 +43,7 @@ pub enum DataOwner {
 }
 
 impl DataOwner {
-    /// Describes the state of the data, for a sentence that begins with "the data".
+    /// Returns the end of a message that begins with "the data", for example "is missing".
     pub fn found_instead(self) -> &'static str {
         if self == DataOwner::Foreign {
             "was replaced by another member's data"
@@ -60,8 +60,7 @@ pub enum Contact {
     Silent,
     /// Only members of another cluster answer.
     Foreign,
-    /// The cluster answers. The value says whether the cluster's member list contains this host's
-    /// member.
+    /// The cluster answers. The value says whether this host is in the cluster's member list.
     Answers(Listed),
 }
 
@@ -77,26 +76,27 @@ pub enum Listed {
 /// The first step of the membership state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// Create a cluster with a new UUID and token.
+    /// Create a cluster, with a new UUID and a new `--initial-cluster-token`.
     Found,
     /// Resume an interrupted creation of the cluster, with the stored UUID and token. This is safe,
     /// because no host can have joined yet.
     FoundAgain,
-    /// Ask seeds and stored endpoints until they answer, then offer to join.
+    /// Contact the seeds and stored endpoints until one answers, then volunteer as a member.
     Seek,
     /// Start etcd with the stored list of members.
     Spawn,
     /// Archive the data and offer to join.
     Archive,
-    /// The data are missing: ask for the removal of the old member, then offer to join.
+    /// The etcd data are missing. Ask the cluster to remove this host's old member, then volunteer
+    /// as a new member.
     DiskLost,
     /// Finish leaving, then offer to join.
     FinishLeaving,
-    /// Reject the start: the state directory has etcd data, but records no membership.
+    /// Reject the start: the state directory has etcd data, but no record of a membership.
     RefuseData,
     /// Reject the start: the data are missing and no host answers.
     RefuseLost,
-    /// Reject the start: only another cluster answers.
+    /// Reject the start: all hosts that answer belong to another cluster.
     RefuseForeign,
     /// Reject the start: the host never runs etcd, and has no cluster to use.
     RefuseNoSeeds,
@@ -120,12 +120,14 @@ pub fn decide(facts: StartFacts) -> Start {
     }
 }
 
-/// The decision table. A member with data starts its etcd even if a seed belongs to another
-/// cluster. The other members of its own cluster may still come up. This is safe, because etcd
-/// rejects peers with a different cluster ID.
+/// The decision table: chooses how the agent starts.
+///
+/// A member with data starts its etcd even if only hosts of another cluster answer. The member's
+/// real peers may just not be up yet. Starting does no harm, because etcd rejects peers with a
+/// different cluster ID.
 fn table(facts: StartFacts) -> Start {
     use Contact::{Answers, Foreign, Silent};
-    // If the data belong to another member, treat them as missing: etcd must never start with them.
+    // etcd must never run on another member's data, so treat such data as missing.
     let wal = facts.data == DataOwner::Ours;
     match (facts.phase, wal, facts.contact) {
         (Phase::None, _, _) if facts.data != DataOwner::None => Start::RefuseData,
@@ -146,8 +148,8 @@ fn table(facts: StartFacts) -> Start {
         (Phase::Member, false, Answers(Listed::Yes)) => Start::DiskLost,
         (Phase::Member, false, Answers(Listed::No)) => Start::Archive,
         (Phase::Member, false, Silent) => Start::RefuseLost,
-        // Start etcd and keep the data: the cluster may need this member's vote to commit the
-        // removal.
+        // This member was leaving, but may not have been removed yet. The cluster may need its vote
+        // to commit that removal, so keep the data and start etcd.
         (Phase::Leaving, true, Silent | Foreign | Answers(Listed::Yes)) => Start::Spawn,
         (Phase::Leaving, _, Answers(Listed::No)) => Start::Archive,
         (Phase::Leaving, false, Answers(Listed::Yes)) => Start::FinishLeaving,

@@ -32,8 +32,9 @@ pub enum Phase {
 pub struct StateIdentity {
     /// The format version of this record.
     pub v: u32,
-    /// A random ID of the directory. It distinguishes a restart from a second agent with the same
-    /// name.
+    /// A random ID of the directory. Suppose an agent claims a host name that is in use. The same
+    /// ID means that the name's owner has restarted. A different ID means that two agents want the
+    /// same name.
     pub instance: String,
     /// The host that the directory belongs to.
     pub hostname: String,
@@ -134,9 +135,10 @@ impl StateIdentity {
         self.cluster_uuid.is_some() || self.phase != Phase::None
     }
 
-    /// The cluster options of the last start. Earlier quorate versions did not store the options;
-    /// in that case they are derived from the stored URLs. `seeds` has the URLs of the last known
-    /// voters.
+    /// Returns the cluster options of the last start. If the state directory comes from an older
+    /// quorate, no options are stored, and this function reconstructs them. A member gets its
+    /// stored URLs. Any other host gets `--seeds` with the parameter `seeds`: the URLs of the last
+    /// known voters.
     pub fn last_options(&self, seeds: &[String]) -> Vec<String> {
         if !self.options.is_empty() {
             return self.options.clone();
@@ -156,8 +158,9 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether these member and cluster IDs show that the etcd data belongs to another state
-    /// directory. Each ID is compared only if this identity already has a value for it.
+    /// Whether etcd data belongs to another state directory. The parameters are the member ID and
+    /// the cluster ID found in the data. Each is compared with the ID stored in `self`, if there is
+    /// one.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

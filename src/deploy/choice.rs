@@ -1,4 +1,5 @@
-//! Decides which deploy a host runs, and which deploys a command may store, roll back and remove.
+//! Decides which deploy a host runs. Also decides whether a deploy may be stored, rolled back or
+//! removed.
 //!
 //! A host runs the newest deploy that targets it and has not been rolled back.
 
@@ -29,7 +30,7 @@ pub struct Deploys {
 pub enum Next {
     /// The host runs this deploy.
     Run(RunningDeploy),
-    /// No deploy is meant for the host, so it manages nothing.
+    /// The host manages nothing, because no deploy targets it.
     Nothing,
     /// The host keeps its current deploy, although that deploy is missing from the store. This
     /// happens after the store was emptied or restored.
@@ -50,7 +51,7 @@ pub enum Submission {
 /// Why a directory is not deployed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refused {
-    /// The number of the newest deploy differs from `--after`.
+    /// The newest deploy is not the deploy given in `--after`.
     #[error(
         "{}, but the command expected deploy {after}; run `quorate deploy plan` to compare your \
          files with the current state",
@@ -172,9 +173,11 @@ impl Deploys {
             .map(|(id, _)| id)
     }
 
-    /// Decides which deploy a host runs next. If the running deploy is missing from the store, the
-    /// host normally keeps it. `accepted` means that an operator has allowed the host to give up
-    /// that deploy.
+    /// Decides which deploy a host runs next.
+    ///
+    /// If the store has lost the host's current deploy, the host stays on that deploy. It moves on
+    /// only if a deploy with a higher number targets the host, or if an operator has accepted the
+    /// loss (the parameter `accepted`).
     pub fn next_for(
         &self,
         host: &HostName,
@@ -194,15 +197,19 @@ impl Deploys {
         })
     }
 
-    /// The number of the next deploy: one more than the highest number in the store or in
-    /// `running`. `running` lists the deploys that hosts run.
+    /// Returns the number for the next deploy: one more than the highest number in use. That covers
+    /// the deploys in the store, and those that hosts are running (the parameter `running`).
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
         let known = self.known.keys().chain(&self.unknown).copied().chain(running);
         known.max().unwrap_or_default().saturating_add(1)
     }
 
-    /// Decides how to store a directory with this digest. `on` lists the target hosts. If `after`
-    /// is set, the newest active deploy must have this number; 0 requires that no deploy is active.
+    /// Decides whether a directory becomes a new deploy, adds hosts to the newest deploy, or
+    /// changes nothing. The directory is identified by its SHA-256. The parameter `on` holds the
+    /// target hosts.
+    ///
+    /// The parameter `after` guards against concurrent deploys. With `Some(7)`, the newest active
+    /// deploy must be deploy 7. With `Some(0)`, no deploy may be active.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -241,8 +248,9 @@ impl Deploys {
         }
     }
 
-    /// The deploys to roll back. With `to`, returns all active deploys after that number. Otherwise
-    /// returns only the newest active deploy, so that its hosts go back to their previous deploy.
+    /// Returns the deploys to roll back. If the parameter `to` is set, these are all active deploys
+    /// with a higher number. Otherwise only the newest active deploy is rolled back, so that its
+    /// hosts go back to their previous deploy.
     ///
     /// # Errors
     /// See [`RollbackRefused`].
@@ -264,7 +272,7 @@ impl Deploys {
     /// of `hosts` should run it.
     pub fn removable(&self, hosts: &[HostName], running: &BTreeSet<u64>) -> Vec<u64> {
         let wanted = hosts.iter().filter_map(|host| self.of_host(host)).map(|(id, _)| id);
-        // Hosts that join later need the newest deploy that is meant for all hosts.
+        // Also keep the newest deploy that targets all hosts: a host that joins later needs it.
         let open = || self.iter().rev().filter(|(_, one)| one.rolled_back.is_none());
         let for_all = open().find(|(_, one)| one.on.is_none()).or_else(|| open().next());
         let for_all = for_all.map(|(id, _)| id);
@@ -297,8 +305,8 @@ mod tests {
         HostName::parse(name).unwrap()
     }
 
-    /// Creates deploys, numbered from 1. Each tuple has the content, the hosts, and a rollback
-    /// flag.
+    /// Builds a list of deploys, numbered from 1. Each tuple has the content, the hosts, and a
+    /// rollback flag.
     fn deploys(all: &[(&str, &[&str], bool)]) -> Deploys {
         let one = |(at, (sha256, on, gone)): (usize, &(&str, &[&str], bool))| {
             let mut record = DeployRecord::new(sha256, 1 << 20, 1, "ann@h1", 7);

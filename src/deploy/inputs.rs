@@ -1,6 +1,6 @@
-//! The inputs of a deploy. An input is a file that one of the deploy's graph files refers to. On a
-//! host, the path of each input contains a hash of its content. An unchanged input keeps its path,
-//! so the resources that use it do not run again.
+//! The inputs of a deploy. An input is a file that one of the deploy's graph files refers to. A
+//! host stores each input under a path that contains a hash of the file's content. An unchanged
+//! input keeps its path, so the resources that use it do not run again.
 
 use super::directory::{Directory, File, digest};
 
@@ -12,8 +12,8 @@ const ADDRESS_DIGITS: usize = 32;
 /// A file or directory that is named in one of the deploy's graph files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input<'a> {
-    /// A hash of the input's name and content. The hash is the name of the directory that holds
-    /// this input.
+    /// A hash of the input's name and content. A host stores the input in a directory named after
+    /// this hash.
     pub address: String,
     /// The name of the input inside the `address` directory.
     pub name: &'a str,

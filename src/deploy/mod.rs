@@ -1,4 +1,4 @@
-//! A deploy is a directory in the store from which hosts get their graph files.
+//! A deploy is a directory that is kept in the store and supplies hosts with their graph files.
 //!
 //! `quorate deploy` writes a directory to the store. An agent without a local graph file applies
 //! the newest deploy that targets its host. These modules do no input or output.

@@ -19,19 +19,21 @@ use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::Value;
 
-/// The simulated time between the old and the new graph. It is long enough for every delay of a
-/// collect rule to expire.
+/// How far the preview advances its clock after computing the old graph, before it computes the new
+/// graph. This is long enough for every delay of a collect rule to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
-/// The preview advances its clock to let the `wait` of a collect rule expire. It does so at most
-/// this many times.
+/// The maximum number of times that the preview advances its clock to skip a delay. Such delays
+/// come from the `wait` setting of collect rules.
 const WAITS_MAX: usize = 100;
 
-/// The input of a preview: the site settings, the exports, and the hosts that run deploys.
+/// The input of a preview: the site settings, the exports, and the hosts that get their graph files
+/// from deploys.
 #[derive(Clone, Debug, Default)]
 pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
-    /// The published exports. For the hosts in `hosts`, the preview computes the exports instead.
+    /// The exports that are published now. The preview ignores those of any host listed in the
+    /// field `hosts`, and computes that host's exports from its programs.
     pub exports: Exports,
     /// The programs (parsed graph files) that each host runs before and after the change.
     pub hosts: BTreeMap<HostName, Programs>,
@@ -109,8 +111,8 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Use the highest store revision, so that the export counts as authenticated. It then
-            // appears to have been written after etcd authentication was enabled.
+            // An export counts as authenticated only if it was written after etcd authentication
+            // was enabled. The highest possible revision always meets that condition.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));
@@ -135,7 +137,7 @@ fn host_changes(
     Ok(differences(&old, &new, &removed))
 }
 
-/// The graph for these exports, after all delays of collect rules have expired.
+/// Returns the graph for these exports, once no collect rule is waiting any more.
 fn settled(
     planner: &mut Planner,
     scene: &Scene,

@@ -23,7 +23,7 @@ impl KnownHost {
         deploy.is_none_or(|deploy| deploy.is_some_and(|deploy| deploy.follows))
     }
 
-    /// Whether the host is online and has reported that it runs deploys.
+    /// Whether the host is online and has reported that it gets its graph file from deploys.
     pub fn is_reporting(&self) -> bool {
         self.online && self.record.is_some() && self.follows()
     }
@@ -50,7 +50,7 @@ pub enum HostState {
     Failed {
         /// The number of resources that failed or are blocked.
         count: usize,
-        /// The names of the first failed resources.
+        /// The names of the first few resources that failed.
         names: Vec<String>,
     },
     /// The host cannot use its deploy.
@@ -65,9 +65,10 @@ pub enum HostState {
     Kept(u64),
     /// The host's agent runs and has reported nothing.
     Silent,
-    /// The host's agent does not run.
+    /// The host's agent is not running.
     Offline,
-    /// The host went offline while a command waited for it. The deploy may be the cause.
+    /// The host went offline while a deploy command was waiting for it. The deploy may be the
+    /// cause.
     WentOffline,
     /// The host runs a graph file of its own.
     OwnFile,
@@ -175,8 +176,9 @@ impl HostState {
     }
 }
 
-/// The states of all hosts. A host counts as busy until all hosts have received the same exports,
-/// because a late export can still change a host's graph.
+/// Returns the states of all hosts. Hosts that have finished may still differ in the exports that
+/// they have received. They are then all reported as [`HostState::Busy`], because a late export can
+/// still change a graph.
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,

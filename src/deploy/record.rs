@@ -10,8 +10,9 @@ use crate::store::PREFIX;
 /// The format version of a record.
 const VERSION: u32 = 1;
 
-/// The default of `--return-after`. It is longer than a leader election or the restart of a voter,
-/// so that these short outages do not make hosts return to their previous deploy.
+/// The default of `--return-after`. If a host cannot reach the store for this long after applying a
+/// deploy, it goes back to its previous deploy. The default is long enough to outlast a leader
+/// election or the restart of a voter.
 const RETURN_AFTER_SECONDS: u32 = 120;
 
 /// A deploy's data are stored in pieces of this size, since an etcd transaction holds at most 1.5
@@ -67,7 +68,7 @@ pub struct Checkout {
 /// Who rolled a deploy back, and when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolledBack {
-    /// The user and the host where the command ran.
+    /// The user who ran the rollback, as `user@host`.
     pub by: String,
     /// Seconds since 1970.
     pub at: u64,
@@ -148,7 +149,8 @@ pub fn data_key(id: u64, piece: u64) -> String {
     format!("{}{piece:04}", data_prefix(Some(id)))
 }
 
-/// The number of the deploy that this piece belongs to, and the number of the piece.
+/// Parses the store key of one piece of a deploy's data. Returns the deploy's number and the
+/// piece's index.
 pub fn data_of(key: &str) -> Option<(u64, u64)> {
     let (id, piece) = key.strip_prefix(&all_data())?.split_once('/')?;
     Some((id.parse().ok()?, piece.parse().ok()?))

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::DeployRecord;
 use crate::ident::HostName;
 
-/// How many hosts run a deploy once a step is done.
+/// One step of a gradual rollout: the total number of hosts that have the deploy after this step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// This number of hosts.
@@ -27,7 +27,7 @@ pub enum StepError {
          --steps 1,10%,all"
     )]
     Invalid,
-    /// No host is online to try the deploy on.
+    /// The first step needs an online host, and there is none.
     #[error(
         "--steps needs at least one online host for its first step; see `quorate deploy status`"
     )]
@@ -50,12 +50,13 @@ impl FromStr for Step {
     }
 }
 
-/// Returns, for each step, the hosts that run the deploy once that step is done. `None` means all
-/// hosts. Steps that add no host are left out.
+/// Returns, for each step, all hosts that have the deploy after that step. `None` means all hosts.
+/// Steps that add no host are left out.
 ///
-/// If an earlier command has already deployed the same content to some hosts, `begun` is the record
-/// of that deploy. The hosts that already have the content form the first step. The new deploy
-/// therefore continues only if they are healthy.
+/// An earlier command may already have deployed the same content to some hosts. The parameter
+/// `begun` is then the record of that deploy, and those hosts form an extra first step. A rollout
+/// stops at the first step in which a host fails. So it reaches new hosts only if the earlier hosts
+/// are healthy.
 ///
 /// # Errors
 /// No host is online.
@@ -67,8 +68,8 @@ pub fn stages(
     if online.is_empty() {
         return Err(StepError::NoHost);
     }
-    // If the earlier deploy already targets all hosts, there is nothing to resume. Start with the
-    // first step.
+    // Only a partial rollout can be resumed. If `begun` already targets all hosts (its field `on`
+    // is `None`), ignore it and follow `steps` from the beginning.
     let begun = begun.filter(|record| record.on.is_some());
     let has_it = |host: &HostName| begun.is_some_and(|record| record.is_for(host));
     online.sort_by_cached_key(|host| (!has_it(host), host.clone()));

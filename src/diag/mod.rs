@@ -12,7 +12,7 @@ pub use render::{render, render_for_log};
 pub struct Span {
     /// The first byte.
     pub start: usize,
-    /// The byte after the last one.
+    /// The offset just past the last byte of the range.
     pub end: usize,
     /// The line, counted from 1.
     pub line: usize,

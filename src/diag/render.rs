@@ -13,8 +13,8 @@ const SHOWN_COLUMNS: usize = 100;
 /// How many columns before the error are shown when a line is shortened.
 const LEAD_COLUMNS: usize = 30;
 
-/// How many bytes before and after the error are searched for line breaks. The limit is needed
-/// because a whole file can be one line.
+/// The maximum distance, in bytes, to search from the error for the start and the end of its line.
+/// The limit is needed because a whole file can be one line.
 const NEAR_BYTES: usize = 4_000;
 
 /// The maximum number of diagnostics in the output. Each one repeats a line of the file.
@@ -157,7 +157,7 @@ fn char_boundary(text: &str, at: usize) -> usize {
     text.floor_char_boundary(at.min(text.len()))
 }
 
-/// Formats a part of the source: replaces tabs with spaces and control characters with `�`.
+/// Formats a part of the source for display. Tabs become spaces, and control characters become `�`.
 fn displayed(part: &str) -> String {
     without_control_characters(&part.replace('\t', TAB))
 }

@@ -58,11 +58,12 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds that are not in [`HARMLESS`]. In a graph file, a kind's name is the key that
-/// holds its list of resources.
+/// Resource kinds whose names are not in [`HARMLESS`]. In a graph file, a line such as `timer:`
+/// opens the list of resources of that kind. Such a line must not be mistaken for a secret field,
+/// or everything below it would be hidden.
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
-/// How far back, in bytes, to search for the parent fields of a line.
+/// How far back, in bytes, to search for the YAML keys under which a line is nested.
 const ABOVE_BYTES: usize = 64 * 1024;
 
 /// Returns the offset at which a possible secret starts in the line `text[line..end]`.
@@ -83,9 +84,10 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
     hidden.filter(|_| !shown.trim().is_empty())
 }
 
-/// Whether the line is nested in a field that may be secret. Parent fields are found by their
-/// smaller indentation. A line without a `key:` is treated as public only if its parent field is
-/// harmless.
+/// Whether the line must be hidden because of the YAML keys under which it is nested. These keys
+/// are found by their smaller indentation. A key that is not in [`HARMLESS`] hides the line, unless
+/// the key only opens a list of resources. A line that has no `key:` of its own (`is_text`) is
+/// shown only if its nearest enclosing key is in [`HARMLESS`].
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -114,12 +116,12 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // Hide the line if its parent fields are more than `ABOVE_BYTES` above it, or if it belongs to
-    // no field.
+    // When in doubt, hide the line. Either the search gave up after `ABOVE_BYTES`, and may have
+    // missed a secret key further up. Or the line is bare text that is nested under no key.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 
-/// The columns of the parts of a line.
+/// The indentation of a YAML line.
 struct Indent {
     /// The column of the dash, if the line starts a list item.
     item: Option<usize>,
@@ -138,9 +140,9 @@ impl Indent {
         }
     }
 
-    /// Returns the indentation limit, as a column. An earlier line is a parent of this line if it
-    /// starts to the left of that column. If this line is a list item, its parent may also start
-    /// directly above the dash, because YAML does not require a list to be indented under its key.
+    /// Returns a column for finding this line's parent key: the parent starts left of that column.
+    /// For `  mode: x`, the result is 2. For the list item `  - x`, the result is 3, because YAML
+    /// allows a list's dashes in the same column as the parent key.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

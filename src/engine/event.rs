@@ -20,13 +20,14 @@ impl Timestamp {
     }
 }
 
-/// One version of a resource in the running graph. A changed resource gets a new generation, and
-/// the engine ignores events for an old generation.
+/// Identifies one version of a resource in the running graph. When a resource changes, its ID gets
+/// a higher `generation`. The engine ignores events that carry an old ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VertexId {
     /// The kind and name of the resource.
     pub resource: ResourceId,
-    /// Number of the graph that added this version.
+    /// The engine numbers the graphs that it loads. This field says in which graph the resource was
+    /// added or last replaced.
     pub generation: u64,
 }
 
@@ -45,9 +46,9 @@ pub struct RunId(pub u64);
 pub enum Event {
     /// Replaces the graph.
     Graph(Arc<Graph>),
-    /// Answers [`Command::Watch`]. If `error` is `None`, the watch is active and reports all later
-    /// events. If the agent loses the watch, it sends this event again, with an error. If the agent
-    /// replaces the watch, it sends the event without an error.
+    /// Answers [`Command::Watch`]. If `error` is `None`, the watch is active and misses nothing
+    /// from now on. The agent sends `Watching` again in two cases: with an error when it loses the
+    /// watch, and without an error when it replaces the watch.
     Watching {
         /// The watched vertex.
         vertex: VertexId,
@@ -56,8 +57,9 @@ pub enum Event {
     },
     /// The watch reported an event for the resource of this vertex.
     Touched(VertexId),
-    /// Another program is writing to the managed object or has truncated it. This triggers a
-    /// routine check: a run that delays convergence only if it fails or changes something.
+    /// Another program is writing to the managed object or has truncated it. The engine runs the
+    /// resource as a routine check. Such a run does not delay convergence, unless it makes a change
+    /// or ends in an error.
     Written(VertexId),
     /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
     Finished {
@@ -75,12 +77,12 @@ pub enum Event {
     Due,
     /// Runs all failed vertices again.
     Revive,
-    /// Whether the graph is complete. While the value is `false`, resources of other hosts are
-    /// still expected and the engine does not converge. The default is `true`.
+    /// Whether the graph is complete. The value is `false` while resources from other hosts have
+    /// yet to arrive, and the engine does not converge during that time. The default is `true`.
     Complete(bool),
-    /// Starts no runs until [`Event::Resume`].
+    /// Pauses the engine: no new run starts until [`Event::Resume`].
     Pause,
-    /// Starts runs again after [`Event::Pause`].
+    /// Ends the pause that began with [`Event::Pause`].
     Resume,
     /// Starts no more runs, and waits for those that are under way.
     Stop,

@@ -1,13 +1,14 @@
-//! Fast path for a new graph that changes the content of some vertices, but neither the set of
-//! vertices nor their edges. The module `graph_change` handles all other graphs.
+//! Fast path for loading a graph that has the same vertices and edges as the running graph. Only
+//! the content of some vertices may differ. The module `graph_change` handles all other graphs.
 
 use super::vertex::VertexState;
 use super::{Command, Engine, State, Timestamp, VertexId};
 use crate::graph::Graph;
 
 impl Engine {
-    /// Returns the slot indexes of the vertices that differ in `new`, or `None` if the fast path
-    /// cannot be used.
+    /// Compares the running graph with a new graph, and returns the indexes of the vertices to
+    /// replace in `self.slots`. Returns `None` if replacing single vertices is not enough, for
+    /// example because the edges differ.
     pub(super) fn changed_slots(&self, new: &Graph) -> Option<Vec<usize>> {
         let old = self.graph.as_ref()?;
         let alike = old.name == new.name && old.vertices.len() == new.vertices.len();
@@ -20,8 +21,8 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // Use the slow path if `event_is_change` differs between the old and the new
-                // resource.
+                // `event_is_change` affects whether the outgoing edges notify. If its value has
+                // changed, the edges must be rebuilt, so return `None`.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

@@ -48,9 +48,10 @@ impl Engine {
         self.removed_runs.insert(resource.clone(), gone);
     }
 
-    /// Returns the slots to keep, and the slots to replace or remove. Both lists are sorted by id.
-    /// A vertex is kept if it is equal in both graphs. As an exception, a failed vertex with
-    /// `rewatch` is replaced whenever anything in the graph has changed.
+    /// Splits the engine's vertices into those to keep, and those to replace or remove. Both lists
+    /// are sorted by id. A vertex is kept if it is equal in both graphs. The exception is a failed
+    /// vertex with the meta parameter `rewatch`, which asks for a fresh start whenever the graph
+    /// changes.
     fn partition_slots(&mut self, new: &Graph) -> (Vec<VertexState>, Vec<VertexState>) {
         let slots = std::mem::take(&mut self.slots);
         let Some(old) = &self.graph else { return (slots, Vec::new()) };
@@ -93,7 +94,8 @@ impl Engine {
         }
     }
 
-    /// Connects the slots by the edges of the graph, and drops refreshes whose edge is gone.
+    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. A
+    /// pending refresh is discarded if the edge that carried it is gone.
     fn link(&mut self, new: &Graph) {
         for slot in &mut self.slots {
             slot.unlink();
@@ -119,8 +121,8 @@ impl Engine {
         self.apply_inherited_refreshes();
     }
 
-    /// Delivers the refreshes that were still pending when the previous agent stopped. Each is
-    /// delivered only if the graph has a notifying edge from its sender to its receiver.
+    /// Delivers the refreshes that were still pending before the agent restarted. A refresh is
+    /// delivered only if the graph has a notifying edge between its two resources.
     fn apply_inherited_refreshes(&mut self) {
         for (from, to) in std::mem::take(&mut self.inherited_refreshes) {
             match self.position(&to).filter(|at| self.notifies(&from, *at)) {
@@ -136,8 +138,9 @@ impl Engine {
         })
     }
 
-    /// Gives every slot a higher rank than its predecessors. The compiler rejects cycles. If there
-    /// were a cycle, its slots would keep rank 0 and wait for each other forever.
+    /// Numbers the vertices in topological order: each gets a higher rank than its predecessors.
+    /// The graph has no cycles, because quorate checks for cycles when it builds the graph. If
+    /// there were a cycle, its vertices would keep rank 0 and wait for each other forever.
     fn rank(&mut self) {
         let edges = self.slots.iter().enumerate().flat_map(|(from, slot)| {
             slot.successors.iter().map(move |successor| (from, successor.to))
@@ -148,8 +151,8 @@ impl Engine {
         }
     }
 
-    /// Recounts the states and marks every slot for an update, since its predecessors may have
-    /// changed.
+    /// Rebuilds the number of vertices in each state, after the graph was replaced. Any vertex may
+    /// have different predecessors now, so this also queues all vertices for a state update.
     fn recount_states(&mut self) {
         self.tally = Tally::default();
         for slot in &self.slots {

@@ -1,6 +1,6 @@
-//! The protocol and the URLs of the join port, where hosts request certificates. A host can ask
-//! only for its own certificate. A host with a token may request additional DNS names and
-//! addresses, and need not prove that it owns them.
+//! The protocol and the URLs of the join port, where hosts request certificates. A certificate
+//! always identifies the host that requested it. A host with a token may have extra DNS names and
+//! addresses added to its certificate, without proving that it owns them.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub struct Grant {
     pub authority: String,
 }
 
-/// Requests the CA's key.
+/// A request for the CA's key.
 #[derive(Serialize, Deserialize)]
 pub struct KeyRequest {
     /// The host.
@@ -100,7 +100,7 @@ impl Request {
         if let Some(name) = self.names.iter().find(|name| !names::may_be_asked_for(name)) {
             return Err(JoinRefusal::Name { name: name.clone() });
         }
-        // A first byte of 4 marks an uncompressed point.
+        // The key must be an uncompressed elliptic curve point, which starts with the byte 4.
         let key = unhex(&self.key).filter(|key| key.len() == KEY && key.first() == Some(&4));
         key.ok_or(JoinRefusal::Form)
     }
@@ -118,7 +118,8 @@ pub fn beside(url: &Url, named: Option<u16>) -> Option<Url> {
     Url::parse(FLAG, &format!("https://{host}:{port}"), port).ok()
 }
 
-/// Returns the URLs of this host's join port: the same addresses as for clients, but another port.
+/// Returns the URLs at which this host's join server listens. They equal the client URLs, except
+/// for the port.
 pub fn urls(addresses: &Addresses, named: Option<u16>) -> Result<Vec<Url>, StartError> {
     let Some(first) = addresses.listen_client.first() else { return Ok(Vec::new()) };
     let value = named.map_or_else(|| format!("for {}", first.text), |port| port.to_string());

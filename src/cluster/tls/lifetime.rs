@@ -29,8 +29,8 @@ impl Validity {
         Validity { from: now.saturating_sub(back), until: now.saturating_add(lifetime) }
     }
 
-    /// When to renew the certificate. The last third of its lifetime remains, so there is time for
-    /// several attempts.
+    /// The time at which to renew the certificate: after two thirds of its lifetime. The last third
+    /// leaves time for several attempts.
     pub fn renewal(&self) -> u64 {
         self.until - self.until.saturating_sub(self.from) / 3
     }

@@ -7,22 +7,25 @@ use super::super::address::{Addresses, Url};
 
 /// The local names and addresses at which every agent reaches its own etcd.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// The suffix of the name that identifies a host in the cluster. Such names are never resolved, and
-/// no host can request one.
+/// The suffix of the name that identifies a host in its certificate, as in `h1.host.quorate`. The
+/// CA adds this name itself, and rejects requests for extra names with this suffix. Such names are
+/// never looked up in DNS.
 const IDENTITY: &str = ".host.quorate";
 
-/// The name that marks a member certificate: the certificate of a host that is an etcd member.
-/// Members require this name in each other's certificates. It is not a valid host name, so no host
-/// can get it as its identity.
+/// The extra name that the CA puts into the certificates of etcd members. Members require this name
+/// in each other's certificates. No host can get the name as its identity, because `_member` is not
+/// a valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
-/// The suffix of the name that identifies a person or program with the right to deploy.
+/// The suffix of the name that identifies a deployer in its certificate. A deployer is a person or
+/// program that may deploy.
 const DEPLOYER_IDENTITY: &str = ".deployer.quorate";
 /// The prefix that distinguishes a deployer's name from host names. No host name can have this
 /// prefix.
 const DEPLOYER: &str = "deployer:";
 
-/// Returns the name that identifies `host` in the cluster. `host` can also be a deployer.
+/// Returns the name that identifies a host in its certificate. Also accepts the prefixed name of a
+/// deployer (see [`deployer`]).
 pub fn identity(host: &str) -> String {
     match host.strip_prefix(DEPLOYER) {
         Some(name) => format!("{name}{DEPLOYER_IDENTITY}"),
@@ -30,8 +33,8 @@ pub fn identity(host: &str) -> String {
     }
 }
 
-/// Returns a deployer's name with its prefix. Records use this form, and so does the deployer's
-/// etcd user.
+/// Returns a deployer's name with its prefix, as in `deployer:ann`. This form appears in store
+/// records, and is the deployer's etcd user name.
 pub fn deployer(name: &str) -> String {
     format!("{DEPLOYER}{}", name.strip_prefix(DEPLOYER).unwrap_or(name))
 }
@@ -69,8 +72,9 @@ pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<S
     names
 }
 
-/// Returns the host in `others` that is called `name` or that advertises `name`. `others` lists the
-/// other running hosts with their advertised URLs. Local names such as `localhost` have no owner.
+/// Returns the host that already uses this DNS name or address, as its host name or in an
+/// advertised URL. The hosts to search are given as pairs of host name and advertised URLs. Returns
+/// `None` for local names such as `localhost`, which every host uses.
 pub fn owner<'a>(name: &str, others: &'a [(String, Vec<String>)]) -> Option<&'a str> {
     let wanted = plain(name);
     if LOCAL.contains(&wanted.as_str()) {

@@ -37,7 +37,7 @@ pub struct TlsFlags {
 }
 
 impl TlsFlags {
-    /// Returns the first flag that is set and requires TLS.
+    /// Returns the name of the first TLS-only flag that is set.
     pub fn asks_for_tls(&self) -> Option<&'static str> {
         let files = [
             ("--cert-file", &self.cert_file),

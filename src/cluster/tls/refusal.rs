@@ -1,5 +1,5 @@
-//! Messages for certificates, tokens and requests that are rejected. The messages contain no
-//! secrets, since they may be printed.
+//! Messages for certificates, tokens and requests that are rejected. A message may be printed, so
+//! it must not contain a secret.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
-//! Join tokens: their text, and whether a token can still be exchanged for a certificate. An
-//! unknown ID and a wrong secret cause the same error, so a forger cannot tell which part was
-//! wrong.
+//! The text format of join tokens, and the check whether a token can still be exchanged for a
+//! certificate. An unknown ID and a wrong secret cause the same error, so a forger cannot tell
+//! which part was wrong.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -53,9 +53,11 @@ impl Token {
         Secret::new(format!("{}.{}.{}", self.id, self.secret.expose(), self.authority))
     }
 
-    /// Returns the record of a deployer token. Its secret is hashed differently from the secret of
-    /// a join token. So an agent of an older version cannot mistake a deployer token for a join
-    /// token.
+    /// Returns the store record for a deployer token.
+    ///
+    /// An older agent ignores the record's field `deployer`, and would take the token for a join
+    /// token. To prevent that, the secret is hashed with a prefix. The older agent hashes without
+    /// the prefix, finds no match, and rejects the token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
@@ -92,7 +94,7 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Parses the text from [`hex`].
+/// Decodes hex digits into bytes. This is the inverse of [`hex`].
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     let digits = text.as_bytes();
     let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -114,7 +116,8 @@ pub struct TokenRecord {
     pub by: String,
     /// The hosts that have used the token.
     pub uses: Vec<Use>,
-    /// Names and addresses that this token allows a host to share with other hosts.
+    /// The DNS names and addresses that a joining host may have in its certificate even if another
+    /// running host already uses them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
     /// Whether the token is for deployers (machines that deploy without an agent), and not for
@@ -242,8 +245,8 @@ pub enum JoinRefusal {
 pub enum Judged {
     /// Issue a certificate after storing this updated token record.
     Admit(TokenRecord),
-    /// Issue a certificate again: this host has already used the token with the same key, and the
-    /// response may have been lost.
+    /// Issue a certificate again. The requesting host has already used the token with the same key,
+    /// and the response may have been lost.
     Again,
     /// Reject the request.
     Refuse(JoinRefusal),

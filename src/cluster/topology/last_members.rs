@@ -1,5 +1,5 @@
-//! Format of `members.json`: the last known members of the cluster. A recovery needs them, since
-//! etcd 3.6 does not list its members without a leader.
+//! Format of `members.json`: the last known members of the cluster. A recovery needs the file,
+//! because etcd 3.6 cannot return its member list while it has no leader.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The cluster at one moment: its records, its members, and the status that each member reports.
 //! The controller bases its decisions on this view. The status output also shows this view.
-//! [`super::leader::clocks`] adds how long each state has lasted.
+//! Durations, such as how long a member has been down, are tracked in [`super::leader::clocks`].
 
 pub mod last_members;
 pub mod records;
@@ -139,8 +139,8 @@ impl Topology {
         (!same && !new.list.is_empty()).then_some(new)
     }
 
-    /// Returns the members whose public keys are not in the store yet. Hosts with an earlier
-    /// quorate version report no key and are left out.
+    /// Returns the members whose public keys are not in the store yet. A member is left out if its
+    /// agent reports no key, as is the case with an older quorate.
     pub fn to_note(&self) -> Vec<(u64, MemberRecord)> {
         let up = self.members.iter().filter(|member| self.is_fit(member));
         let open = up.filter(|member| !self.records.noted.contains(&member.id));
@@ -153,7 +153,8 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the public keys of all members are recorded. If so, each member has a member
+    /// Whether the store has the public key of every member. Only quorate versions that request a
+    /// member certificate report their key. So if this is true, every member should have such a
     /// certificate.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))

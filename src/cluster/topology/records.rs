@@ -20,7 +20,7 @@ use crate::store::{Entry, LeaseId};
 pub struct Versioned<T> {
     /// The record's value.
     pub record: T,
-    /// The revision that wrote the record.
+    /// The store revision at which the record was written.
     pub revision: i64,
     /// The lease that the record is bound to.
     pub lease: Option<LeaseId>,
@@ -42,18 +42,18 @@ pub struct Records {
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,
-    /// Why the controller makes no further change. This is the largest record, so it is parsed only
-    /// when needed.
+    /// The record that explains why the controller makes no further change. It is the largest
+    /// record, so it is kept unparsed until needed.
     pub decision: Option<Entry>,
     /// The client URLs of the voters.
     pub endpoints: Option<Versioned<EndpointsRecord>>,
-    /// Whether etcd requires authentication.
+    /// The record that says whether etcd requires authentication.
     pub auth: Option<AuthRecord>,
     /// The running agents.
     pub hosts: ByHost<HostRecord>,
     /// Hosts that offer to run etcd.
     pub volunteers: ByHost<VolunteerRecord>,
-    /// Requests that a member should leave the cluster.
+    /// The pending requests for members to leave the cluster.
     pub leaves: ByHost<LeaveRecord>,
     /// Nominations of hosts as members.
     pub nominations: ByHost<NominateRecord>,
@@ -61,15 +61,15 @@ pub struct Records {
     pub away: ByHost<AwayRecord>,
     /// Hosts that failed to join.
     pub quarantined: ByHost<QuarantineRecord>,
-    /// The labels of each host, and whether the host is decommissioned.
+    /// The site settings of each host: its labels, and whether it is decommissioned.
     pub site: ByHost<SiteRecord>,
     /// Members whose public keys are recorded.
     pub noted: BTreeSet<u64>,
 }
 
 impl Records {
-    /// The key prefixes of the records that the controller needs for its decisions. The large
-    /// record `decision` is left out.
+    /// The key prefixes of the records that the controller needs for its decisions. The field
+    /// `decision` is not among them: that record is large.
     pub fn for_decisions() -> Vec<String> {
         vec![
             keys::cluster(),

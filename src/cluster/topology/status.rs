@@ -1,4 +1,5 @@
-//! The state of the cluster as `quorate status --json` shows it, in `role`, `reason` and `cluster`.
+//! The state of the cluster as `quorate status --json` shows it under the keys `role`, `reason` and
+//! `cluster`.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +68,7 @@ pub struct MemberView {
     pub role: Role,
     /// The member answers with the right cluster ID and member ID, and knows a leader.
     pub up: bool,
-    /// The member answers with the right cluster ID and member ID, with or without a leader.
+    /// The member answers with the right cluster ID and member ID. It need not know a leader.
     #[serde(default)]
     pub answers: bool,
     /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
@@ -110,9 +111,9 @@ pub struct ClusterView {
     pub desired: Option<u16>,
     /// More than half of the voters answer and follow one leader.
     pub quorum: bool,
-    /// A note for people, for instance why the cluster has no quorum.
+    /// A human-readable remark, such as the reason why the cluster has no quorum.
     pub note: Option<String>,
-    /// Every member, voters first, then by host.
+    /// All members. Voters come first, and each group is sorted by host name.
     pub members: Vec<MemberView>,
 }
 
@@ -166,7 +167,8 @@ impl ClusterView {
         Votes { voters: self.voters().count(), up }
     }
 
-    /// Whether all members are voters and know the leader, and there is no note.
+    /// Whether the cluster is fully healthy: it has a quorum, and every member is a voter that
+    /// knows a leader. The field `note`, which reports problems, must also be `None`.
     pub fn is_well(&self) -> bool {
         let well = |one: &MemberView| one.role == Role::Voter && one.up;
         self.quorum && self.note.is_none() && self.members.iter().all(well)
@@ -183,8 +185,8 @@ impl ClusterView {
     }
 
     /// Returns a note about unreachable voters, or `None` if there is nothing to report. The note
-    /// says which voters are missing and since when. It also says how many more are needed for a
-    /// quorum, and what to do if they do not return.
+    /// says which voters are missing and since when. If too few voters are up for a quorum, it adds
+    /// how many more are needed and how to recover.
     pub fn missing(&self) -> Option<String> {
         let Votes { voters, up: present } = self.votes();
         let gone: Vec<String> = self
@@ -230,7 +232,8 @@ fn leader(members: &[Member]) -> Option<u64> {
     }
 }
 
-/// The status of this host in its cluster. Its fields become keys of the status object.
+/// The status of this host in its cluster. The fields become keys in the output of
+/// `quorate status --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ClusterStatus {
     /// The role of this host.

@@ -1,9 +1,9 @@
 //! Deploys random directories to simulated hosts, and checks that the preview predicts the graphs
 //! that the hosts end up with.
 //!
-//! The hosts get the new directory at different moments. They publish, read and compile in a random
-//! order until nothing changes. `QUORATE_CASES=N` tries N directories, and `QUORATE_CASE=N` repeats
-//! a failed case.
+//! The hosts get the new directory at different moments. In a random order, they publish exports,
+//! read exports and compile their graphs, until nothing changes. `QUORATE_CASES=N` tries N
+//! directories, and `QUORATE_CASE=N` repeats a failed case.
 
 use std::fmt::Write as _;
 
@@ -72,8 +72,8 @@ fn directory(dice: &mut Dice) -> Directory {
     Directory::new(files.into_iter().map(file).collect()).unwrap()
 }
 
-/// A graph file. It has no conflicting exports or rules, because the result of a conflict depends
-/// on the earlier state.
+/// Generates a random graph file without conflicting exports or rules. The outcome of a conflict
+/// depends on what a host applied before, so a preview cannot predict it.
 fn graph_file(dice: &mut Dice, name: &str) -> String {
     let (mut files, mut rules) = (String::new(), String::new());
     for n in 0..dice.below(5) {
@@ -137,7 +137,7 @@ fn graph_file(dice: &mut Dice, name: &str) -> String {
     text
 }
 
-/// Reads the host's parsed graph file from the directory, as its agent would.
+/// Finds and parses the host's graph file in the directory, as an agent would.
 fn program(directory: &Directory, host: &HostName) -> Arc<Program> {
     let path_of = |relative: &str| {
         let input = directory.input(relative).ok_or("missing")?;
@@ -198,7 +198,7 @@ impl SimulatedHost {
     /// Builds the graph from the exports that the host has read, and removes withdrawn resources.
     fn compile(&mut self, site: &Arc<Site>) {
         let (exports, overrides) = (self.roster.exports(), Overrides::default());
-        // Run the planner again after each removal and after each delay.
+        // Run the planner again after each removal, and whenever a rule's `wait` has expired.
         for _ in 0..WAITS_MAX {
             self.now += Duration::from_millis(10);
             let known = KnownExports { now: true, once: true };

@@ -36,8 +36,8 @@ pub(super) enum Failed {
     Refused(TlsError),
 }
 
-/// Sends a request. The argument `with` holds the TLS configuration and a description of its CAs.
-/// Error messages use the description.
+/// Sends a request to a join port. The last parameter pairs the TLS configuration with a phrase
+/// that describes the trusted CAs in error messages.
 pub(super) async fn post<T: DeserializeOwned>(
     at: &Url,
     path: &str,

@@ -1,9 +1,9 @@
 //! The join port of a voter. It issues certificates to hosts that have a token or a valid
 //! certificate. It also sends the CA's key to members.
 //!
-//! Clients cannot block the port, because the server limits the number of connections, and the size
-//! and duration of each request. At the connection limit, the server closes an old connection to
-//! accept a new one.
+//! A slow or hostile client must not keep other hosts from joining. The server therefore limits the
+//! size and duration of each request. It also limits the number of connections. At that limit, the
+//! server closes an old connection to accept a new one.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -114,7 +114,8 @@ fn crowding(from: &[IpAddr]) -> usize {
     from.iter().position(|one| count(one) == most).unwrap_or_default()
 }
 
-/// When the current minute began, and how many rejections were logged since.
+/// Limits how many rejected requests are logged per minute. Holds the start of the current minute
+/// and the number of rejections in that minute.
 #[derive(Default)]
 struct Refusals(Mutex<Option<(Instant, usize)>>);
 

@@ -21,13 +21,13 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 pub(in crate::cluster::shell) enum TokenUse {
     /// A host joins the cluster.
     Join,
-    /// A person or a program deploys from a machine without an agent.
+    /// Deploying from a machine that has no agent.
     Deploy,
 }
 
-/// Creates a join token. `terms` holds its lifetime and the number of hosts that may use it. `host`
-/// and `state` are the name and the state directory of this host. The agent calls this for `quorate
-/// cluster token`.
+/// Creates a join token, for `quorate cluster token`. The parameter `terms` holds the token's
+/// lifetime and the number of hosts that may use it. The parameter `state` is this host's state
+/// directory, and `host` is this host's name.
 ///
 /// # Errors
 /// The cluster has no CA, or the store does not answer.
@@ -40,8 +40,10 @@ pub async fn mint(
     mint_shared(store, state, host, terms, (TokenUse::Join, &[])).await
 }
 
-/// Creates a token for the given purpose. `shared` lists the names and addresses that a host with
-/// this token may share with other hosts.
+/// Creates a token for joining or for deploying.
+///
+/// A host normally cannot get a certificate for a DNS name or address of another running host. The
+/// token lifts this restriction for the names and addresses in the parameter `shared`.
 pub(in crate::cluster::shell) async fn mint_shared(
     store: &dyn Store,
     state: &Path,
@@ -78,9 +80,9 @@ pub(in crate::cluster::shell) async fn mint_shared(
     let when = vec![Compare::Missing(key.clone())];
     let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
     let done = store.txn(Txn { when, then: vec![put] }).await.map_err(failed)?;
-    // A retry fails if the first attempt succeeded and its response was lost. In that case, the
-    // store contains exactly this record. No other host can have written it, since only this host
-    // knows the token.
+    // Suppose the transaction wrote the record, but the response was lost. The store client then
+    // sends the transaction again, and this time `Compare::Missing` fails. So read the key back. If
+    // it holds our value, we wrote it: no other host knows the new token.
     let ours = done.applied
         || (done.repeated && {
             let now = store.range(&key).await.map_err(failed)?;

@@ -155,9 +155,9 @@ impl Credentials {
         self.key().is_some() && self.material().is_some()
     }
 
-    /// Creates a certificate with which an administrator can use etcdctl as `root`. Reuses the
-    /// existing `root` certificate if it has the same validity period as this host's certificate.
-    /// Returns the paths of the certificate and its key.
+    /// Creates a certificate with which an administrator can run etcdctl as the etcd user `root`.
+    /// Returns the paths of the certificate and its key. Existing files are reused if their
+    /// validity period matches that of this host's certificate.
     pub(super) fn save_operator(&self) -> io::Result<[PathBuf; 2]> {
         let files = [self.folder.join(OPERATOR_CERT), self.folder.join(OPERATOR_KEY)];
         let stored = std::fs::read(&files[0]).ok().and_then(|pem| check::certificates(&pem).ok());
@@ -246,8 +246,10 @@ impl Credentials {
         }
     }
 
-    /// Fails if a TLS handshake shows that the seeds can never accept this host. The check passes
-    /// if one seed answers. Unreachable seeds do not make it fail.
+    /// Checks whether a configuration error, such as a wrong CA, keeps this host from reaching its
+    /// seeds. The check passes if at least one seed answers an etcd request. If none does, each
+    /// seed is probed with a TLS handshake, and any such error is returned. A seed that is merely
+    /// unreachable is not an error.
     pub(super) async fn examine(
         &self,
         addresses: &Addresses,
@@ -278,8 +280,8 @@ impl Credentials {
 /// The files in `STATE/tls`. All have mode 0600, and the directory has 0700.
 const AUTHORITY_CERT: &str = "authority.crt";
 const AUTHORITY_KEY: &str = "authority.key";
-/// The CA key that this host archived when it stopped being a member. The key is used only if this
-/// host creates a new cluster.
+/// The CA key that this host archived when it stopped being a member. If this host later creates a
+/// new cluster, it restores the key and keeps using the same CA.
 const FORMER_KEY: &str = "authority.key.former";
 /// The SHA-256 of each CA that was replaced while this host ran, one per line.
 const REPLACED: &str = "authorities.replaced";

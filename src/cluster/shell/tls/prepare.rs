@@ -23,8 +23,8 @@ use crate::cluster::tls::token::Token;
 use crate::cluster::tls::{Plan, Secret, TlsError, TlsFlags, names, plan};
 use crate::store::etcd::Access;
 
-/// Reads and checks all files that the flags name. `listen` has the addresses on which etcd will
-/// listen.
+/// Reads and checks all files given in the TLS flags. The parameter `listen` holds the addresses on
+/// which etcd will listen.
 pub(in crate::cluster::shell) fn prepare(
     config: &Config,
     addresses: &Addresses,
@@ -123,7 +123,7 @@ fn of_authority(
     let may_ask = flags.token.is_some() || flags.token_file.is_some();
     let mut issued = issued(credentials, may_ask, &names)?;
     let own = issued.as_ref().and_then(|material| material.own.as_ref());
-    // Reuse the host's existing key, since the cluster identifies a member by its key.
+    // Reuse the host's existing key, since the cluster identifies members by their keys.
     let key = match own {
         Some((_, key)) => key.clone(),
         None => authority::key().map_err(|why| failed(credentials, why))?,
@@ -152,7 +152,7 @@ fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags)
         && !older.lines().any(|one| one == token.authority)
 }
 
-/// Reads the token that the flags name.
+/// Reads the join token from `--token` or `--token-file`.
 fn token(flags: &TlsFlags) -> Result<Option<Token>, TlsError> {
     let text = match (&flags.token, &flags.token_file) {
         (Some(token), _) => token.clone(),
@@ -175,8 +175,8 @@ fn read(credentials: &Credentials, name: &str) -> Result<Option<Secret>, TlsErro
     }
 }
 
-/// Returns the certificate that was issued to this host, if it is still valid. A host with the CA's
-/// key replaces an expired certificate itself.
+/// Returns the certificate that was issued to this host, if it is still valid. If it has expired
+/// and this host has the CA's key, issues and returns a new certificate.
 fn issued(
     credentials: &Credentials,
     may_ask: bool,
@@ -197,7 +197,7 @@ fn issued(
             let own = credentials.key().unwrap_or_else(|| Secret::from(""));
             let renewed = Authority::load(material.authority.clone(), &own).and_then(|authority| {
                 let validity = Validity::new(now, credentials.lifetime);
-                // Issue a member certificate, since only members have the CA's key.
+                // This host has the CA's key, so it is a member. Issue a member certificate.
                 let public = authority::public(&key)?;
                 authority.issue_as(true, &credentials.host, names, &public, validity)
             });

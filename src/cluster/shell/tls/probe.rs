@@ -20,23 +20,27 @@ use crate::cluster::time::date_to_minute;
 use crate::cluster::tls::TlsError;
 use crate::store::etcd::{Access, ChannelOptions};
 
-/// How long a connection with its handshake may take. Slower seeds are not checked.
+/// The timeout for connecting to a seed and completing the TLS handshake. After a timeout, the
+/// probe reports no error for that seed.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 /// How long to wait for a rejection after the handshake. In TLS 1.3, the server checks the client's
 /// certificate only after the client has finished the handshake.
 const SECOND_THOUGHTS: Duration = Duration::from_millis(300);
 
-/// The certificate for the handshake, and a description of the trusted CAs.
+/// This host's credentials for probing a seed. The field `trusted` is a phrase for error messages,
+/// such as "the CAs in --trusted-ca-file ca.pem".
 pub(super) struct Shown<'a> {
     pub(super) material: Option<&'a Material>,
     pub(super) trusted: &'a str,
     pub(super) access: &'a Access,
 }
 
-/// Tries a handshake with a seed that did not answer an etcd request. Returns why the seed rejects
-/// this host, if the handshake reveals a reason.
+/// Finds out why a seed (the URL through which this host joins) did not answer an etcd request.
+/// Tries a TLS handshake, and then the etcd password. Returns the configuration error that these
+/// attempts reveal, if any.
 pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
-    // Try a plain connection first, because connecting costs less than preparing a handshake.
+    // Open a plain TCP connection first. If the seed is down, this avoids the cost of setting up
+    // TLS.
     let there = TcpStream::connect((seed.host.as_str(), seed.port));
     timeout(HANDSHAKE, there).await.ok()?.ok()?;
     let fault = match (seed.tls, shown.material) {

@@ -24,7 +24,7 @@ use crate::store::{Entry, Store};
 
 /// The pause before this host asks again for the CA's key or a new certificate.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
-/// How many times to request a member certificate before etcd starts without one.
+/// The maximum number of attempts to get a member certificate. If all fail, etcd starts anyway.
 const TRIES: usize = 8;
 /// A failed renewal is logged again only after this many further failures.
 const TELL_AGAIN: u32 = 3600;
@@ -115,9 +115,11 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
     tls.accept(anybody(agent, join::CERTIFICATE, &request).await?)
 }
 
-/// Before etcd starts, gets a certificate that marks this host as a member. Voters that run an
-/// earlier quorate version issue an ordinary host certificate instead. While such voters remain,
-/// the cluster also accepts members that have an ordinary certificate.
+/// Requests a certificate that marks this host as an etcd member. Runs before etcd starts.
+///
+/// If the answering voter runs an older quorate, this host gets an ordinary host certificate
+/// instead. That is enough, because members accept ordinary certificates while such a voter
+/// remains.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -138,8 +140,9 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Waits until the store has a record of every member's certificate. Then configures the local etcd
-/// to accept only peers with a member certificate. The setting takes effect at etcd's next start.
+/// Restricts the local etcd's peer port: from etcd's next start, a peer must present a member
+/// certificate. First waits until the store has the public key of every member. That shows that all
+/// members run a quorate version that requests such a certificate.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -154,9 +157,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Wait until every host reports its public key. A host without a reported key runs an
-            // earlier quorate version. Such a host could not become a member once `members_only` is
-            // set.
+            // Also wait until no host runs an older quorate. Such a host reports no public key and
+            // never requests a member certificate. With the peer port restricted, it would be
+            // unable to become a member.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

@@ -27,7 +27,8 @@ const SERIAL: usize = 20;
 const AGAIN: Duration = Duration::from_secs(1);
 
 impl Credentials {
-    /// Returns the path of the list for etcd, or `None` if the cluster has no CA of its own.
+    /// Returns the path of etcd's certificate revocation list, or `None` if the cluster has no CA
+    /// of its own.
     pub(in crate::cluster::shell) fn revocations(&self) -> Option<PathBuf> {
         self.by_authority().then(|| self.folder.join(FILE))
     }
@@ -42,7 +43,8 @@ impl Credentials {
 
     fn write_revocations(&self, keys: &[String]) -> io::Result<()> {
         let Some(file) = self.revocations() else { return Ok(()) };
-        // etcd compares only the serial numbers, so any key can sign the list.
+        // etcd reads the serial numbers from the list without verifying the list's signature. So
+        // any key can sign the list.
         let own = match &self.asking {
             Some(asking) => asking.key.clone(),
             None => authority::key().map_err(io::Error::other)?,
@@ -111,8 +113,8 @@ fn list(signer: &Secret, keys: &[String], now: u64) -> Result<Vec<u8>, String> {
     Ok(signed.der().to_vec())
 }
 
-/// Returns the serial number for a public key. `rcgen` derives the number from the key's SHA-256,
-/// so all certificates for that key have the same number.
+/// Returns the serial number of the certificates for a public key. `rcgen` derives the number from
+/// the key's SHA-256, so all certificates for that key have the same number.
 fn serial(key: &str) -> Option<SerialNumber> {
     let mut bytes = unhex(key).filter(|bytes| bytes.len() >= SERIAL)?;
     bytes.truncate(SERIAL);

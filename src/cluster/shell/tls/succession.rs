@@ -20,11 +20,11 @@ use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, S
 use crate::cluster::tls::token::digest;
 use crate::store::{Op, Store, Txn};
 
-/// The initial and the maximum poll interval. This host polls until another host has finished its
-/// part of a stage.
+/// The initial and the maximum interval between attempts to continue a CA replacement. An attempt
+/// can fail because another host has not done its part yet.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Carries out this host's part of each CA replacement until this future is dropped.
+/// Carries out this host's part whenever the cluster replaces its CA. Runs until it is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let watched = topology::rouse(Arc::clone(&agent.store), succession::key(), Arc::clone(&wake));
@@ -66,8 +66,8 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
     let mut trusted = trusted(&material.authority)?;
     if !trusted.iter().any(|one| one.0 == new) {
         if !is_confirmed(&record, &material) {
-            // Ignore the record: it is not signed by a trusted CA, or it is left from an earlier
-            // replacement.
+            // No trusted CA vouches for the CA in this record. The record is forged, or left over
+            // from an earlier CA replacement. Ignore it.
             return Ok(());
         }
         // Every member fetches the new CA's key now, in case the host that created the key fails
@@ -84,7 +84,7 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
         if tls.is_member() {
             use_key(agent, &record).await?;
         }
-        // Put the issuing CA first, since new join tokens name the first CA in the list.
+        // Put the issuing CA first, because a new join token refers to the first CA in the list.
         trusted.sort_by_key(|one| one.0 != new);
         tls.note_replaced(&trusted[1..])?;
         tls.trust(&trusted)?;
@@ -168,8 +168,8 @@ fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
 pub(super) fn issuer(material: &Material) -> Result<String, String> {
     let issued = |one: &(String, String)| {
         let alone = Material { authority: one.1.clone(), own: material.own.clone() };
-        // The host name `localhost` does not matter here, since rustls checks the issuer before the
-        // name.
+        // rustls checks the issuer first, so a wrong issuer is reported even if the name is wrong
+        // too. Any host name therefore works here.
         !matches!(
             alone.check("localhost", now_seconds()),
             Err(check::Fault::Issuer | check::Fault::Other(_))
@@ -181,7 +181,8 @@ pub(super) fn issuer(material: &Material) -> Result<String, String> {
 }
 
 impl Credentials {
-    /// Returns the trusted CAs and the issuer of this host's certificate, for the host record.
+    /// Returns the trusted CAs and the issuer of this host's certificate. The agent publishes both
+    /// in the store.
     pub(in crate::cluster::shell) fn rests_on(&self) -> Option<Trust> {
         let material = self.material().filter(|_| self.by_authority())?;
         let all = trusted(&material.authority).ok()?;
@@ -189,9 +190,11 @@ impl Credentials {
         Some(Trust { trusted, issuer: issuer(&material).ok()? })
     }
 
-    /// Records which CAs were replaced. A restarted agent may still have its original join token,
-    /// which names a replaced CA. Without this record, the agent would mistake that CA for a newer
-    /// one.
+    /// Adds these CAs to the file that lists the replaced CAs.
+    ///
+    /// Suppose the agent restarts with its original join token, which refers to the old CA. The
+    /// agent sees that a different CA issued its certificate. Without the file, it would conclude
+    /// that the token's CA is the newer of the two, and would discard a good certificate.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();
@@ -231,8 +234,9 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let found = record(agent).await?;
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
-        // Resume an unfinished CA replacement if a member has the new CA's key. Otherwise the key
-        // was lost with the host that created it, and the next match arm creates another CA.
+        // Resume an unfinished replacement, as long as some member can supply the new CA's key. The
+        // key may have been lost with the host that created it. In that case, start over with
+        // another CA in the next arm.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {

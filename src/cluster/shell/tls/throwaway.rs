@@ -1,5 +1,5 @@
 //! Short-lived certificates for the temporary etcd that runs during a recovery. If etcd
-//! authentication is enabled, the recovery needs these certificates to connect as `root`.
+//! authentication is enabled, the recovery uses them to log in as `root`.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;

@@ -21,7 +21,7 @@ pub(super) mod status;
 /// No time limit. Only the timeout of the store client applies.
 pub(super) const UNLIMITED: Duration = Duration::MAX;
 
-/// The revision for a watch that needs only new changes.
+/// The start revision that makes a watch report only future changes.
 const NOW: i64 = 0;
 /// The pause before a watch starts again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -51,9 +51,9 @@ pub(super) async fn members(agent: &Context, cluster: u64) -> Option<Vec<Member>
     None
 }
 
-/// Returns the status of member `id`, and the URL that answered. An etcd that was started without a
-/// quorum answers only at its peer port. `early` is the URL of that port, or `None` to skip the
-/// port.
+/// Returns the status of member `id`, and the URL that answered. Tries the member's client URL (the
+/// parameter `client`), then its peer URL (the parameter `early`). A URL that is `None` is skipped.
+/// The peer URL is useful because an etcd that starts without a quorum answers only there.
 pub(super) async fn member_status(
     agent: &Context,
     id: u64,
@@ -84,8 +84,10 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
 }
 
 /// Reads the state of the cluster through the local etcd. Returns `None` if the cluster has no
-/// records yet, or if the local etcd does not answer. The caller must read `records` first. That
-/// read is linearizable, so afterwards the member list of the local etcd is up to date.
+/// records yet, or if the local etcd does not answer.
+///
+/// The caller must have just fetched `records` with a linearizable read. Such a read makes the
+/// local etcd catch up with the leader, so its member list is up to date too.
 pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -> Option<Topology> {
     records.cluster.as_ref()?;
     let (cluster, members) = agent.rpc.members(&agent.own_url).await?;
@@ -108,8 +110,8 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
-        // After a failed watch, try a read first. If the store rejects this host, a read fails
-        // immediately, whereas a watch would keep retrying.
+        // After a failed watch, start the next watch only once a read succeeds. The store may be
+        // rejecting this host. A read then fails immediately, whereas a watch would keep retrying.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {

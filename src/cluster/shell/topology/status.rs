@@ -30,8 +30,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// A status up to this age counts as current.
 const MOMENT: Duration = Duration::from_millis(200);
-/// This host's etcd member counts as removed once it is missing from this many member lists in a
-/// row. A single list may be outdated.
+/// The number of consecutive probes that must miss this host in etcd's member list. Only then does
+/// the agent assume that it was removed, because a single list may be outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.
@@ -41,7 +41,8 @@ pub(in crate::cluster::shell) enum NextLook {
     None,
     /// Within a second.
     Soon,
-    /// The next probe follows a change in the store. The value is the time of the last probe.
+    /// Not until the store changes, somebody asks for the status, or a long timeout expires. Holds
+    /// the time of the last probe.
     Rests(Instant),
 }
 
@@ -92,8 +93,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             }
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
-                // Repeat the notification after every probe, since the state machine ignores it
-                // while etcd is being started.
+                // Notify the state machine again after every probe, because it ignores
+                // notifications while etcd is starting.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {
@@ -153,10 +154,12 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Detects the case where this host's member was removed from the cluster but the local etcd is
-/// still waiting for a leader. The local etcd cannot learn of the removal if all other members have
-/// changed their addresses. A single voter may lag and return an old member list, so a quorum of
-/// voters must confirm the removal. Every quorum includes a voter that knows the latest change.
+/// Whether this host's member was removed from the cluster while the local etcd still waits for a
+/// leader. This happens if all other members have changed their addresses. The local etcd then
+/// cannot reach any of them, and never learns of its removal.
+///
+/// Any one voter may lag and return an old member list. So a quorum of voters must confirm the
+/// removal: every quorum includes a voter that knows the latest change.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);
@@ -192,9 +195,9 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
     urls
 }
 
-/// Returns the current state of the cluster. If no member answers, it returns the last known state
-/// with a note. If there is no earlier state, it uses `met`, the member list from the first contact
-/// with the cluster.
+/// Returns the current state of the cluster. If no member answers, the result lists the last known
+/// members as unreachable, with a note that says so. If no members are known yet, they are taken
+/// from the parameter `met`: the member list from the first contact with the cluster.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
     let expected = identity.cluster_id?;
@@ -229,8 +232,8 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     Some(view)
 }
 
-/// Returns the member list from the first etcd of this cluster that answers. Asks the local etcd
-/// first.
+/// Returns this cluster's member list. Asks the local etcd first, then the others until one
+/// answers.
 async fn list(agent: &Context, lonely: bool) -> Option<Vec<Member>> {
     let expected = agent.folder.identity().cluster_id?;
     if let Some(members) = super::members(agent, expected).await {
