@@ -15,7 +15,7 @@ pub(super) type Ticket = u64;
 #[derive(Clone, Debug, Default)]
 struct Lock {
     held: usize,
-    /// The waiting vertices: their tickets and slots.
+    /// The vertices that wait for this lock, each with its index in the engine's `slots`.
     queue: BTreeSet<(Ticket, usize)>,
 }
 
@@ -23,20 +23,22 @@ struct Lock {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Locks {
     by_semaphore: BTreeMap<Semaphore, Lock>,
-    /// Locks that have changed since [`Locks::candidates`] last picked them. A lock changes when
-    /// its holders or its queue change.
+    /// Locks that may now admit a waiting vertex, because their holders or their queue have
+    /// changed. [`Locks::candidates`] works through this set.
     changed: BTreeSet<Semaphore>,
     last_ticket: Ticket,
 }
 
 impl Locks {
-    /// Returns a ticket for the end of the queues.
+    /// Returns a ticket that sorts after all earlier tickets. A vertex uses the same ticket in the
+    /// queue of every lock that it needs.
     pub(super) fn ticket(&mut self) -> Ticket {
         self.last_ticket += 1;
         self.last_ticket
     }
 
-    /// Queues the vertex in slot `at` for these locks. Does nothing if it is queued already.
+    /// Adds the vertex with index `at` to the queue of each of these locks, unless it is there
+    /// already.
     pub(super) fn join(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) {
         for one in locks {
             if self.by_semaphore.entry(one.clone()).or_default().queue.insert((ticket, at)) {
@@ -76,9 +78,9 @@ impl Locks {
         true
     }
 
-    /// Picks the next lock that has changed, and returns the slots of the vertices at the front of
-    /// its queue. These vertices may still need other locks. Returns `None` when no changed lock is
-    /// left.
+    /// Returns vertices that may be able to start now, each as its ticket and its index. They come
+    /// from the front of one lock's queue, and may still need other locks. Each call removes one
+    /// lock from the set `changed`. Returns `None` when that set is empty.
     pub(super) fn candidates(&mut self) -> Option<Vec<(Ticket, usize)>> {
         let one = self.changed.pop_first()?;
         Some(self.first_in_queue(&one).collect())
@@ -93,8 +95,8 @@ impl Locks {
         });
     }
 
-    /// The slots of the first vertices in a lock's queue. Returns as many as the lock can still
-    /// admit.
+    /// Returns the vertices at the front of a lock's queue, each as its ticket and its index. If
+    /// the lock allows 3 holders and has 1, these are the first 2 vertices.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

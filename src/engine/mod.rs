@@ -3,8 +3,8 @@
 //!
 //! The engine decides when resources are watched, run and cancelled, and when the graph has
 //! converged. It reads no clock and does no I/O. The agent answers the engine's commands with
-//! events. An event about something that no longer exists is ignored, so events may arrive in any
-//! order.
+//! events, in any order. A late event does no harm: the engine ignores events about a vertex or run
+//! that no longer exists.
 //!
 //! The cost of a step depends on the size of the change. Each vertex keeps counts of its unfinished
 //! and its failed predecessors. When a vertex changes, only its successors need to update their
@@ -44,7 +44,7 @@ use crate::ident::ResourceId;
 /// Whether runs may start, and how far a shutdown has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// Runs start as soon as they are ready.
+    /// The engine starts each vertex as soon as it is ready.
     Going,
     /// No runs start until the engine is resumed.
     Paused,
@@ -66,8 +66,8 @@ pub struct Engine {
     /// The indexes in `slots` of the vertices that can start a run. They stay here while the engine
     /// is paused.
     ready: BTreeSet<usize>,
-    /// Slots whose state must be updated before the step ends. They are sorted by rank (topological
-    /// order), so that each is updated only once per step.
+    /// The vertices whose state must be updated before [`Engine::step`] returns, as pairs of rank
+    /// and index. The rank sorts predecessors first, so each vertex needs only one update.
     marked: BTreeSet<(usize, usize)>,
     /// Runs whose vertices have left the graph. The key is the resource. A new vertex for the same
     /// resource waits for the old run, so that a resource never has two runs at once.
@@ -80,14 +80,14 @@ pub struct Engine {
     limited_retries: usize,
     /// Number of vertices whose current or next run is only a routine check, such as a poll.
     routine_checks: usize,
-    /// Whether a routine check changed something or failed.
+    /// Set when a routine check, such as a poll, has made a change or ended in a new error.
     check_found_work: bool,
     mode: Mode,
     /// No more resources are expected from other hosts.
     complete: bool,
     convergence: ConvergenceTimer,
-    /// Refreshes that were still pending when the previous agent stopped. Each is a pair of sender
-    /// and receiver.
+    /// Refreshes that were still pending before the agent restarted. Each pair holds the notifying
+    /// resource and the resource to refresh.
     inherited_refreshes: BTreeSet<(ResourceId, ResourceId)>,
     /// Number of the newest graph.
     generation: u64,
@@ -123,14 +123,14 @@ impl Engine {
         }
     }
 
-    /// Takes over the refreshes that were still pending when the previous agent stopped. Each is a
-    /// pair of sender and receiver. Each refresh is delivered as soon as the graph has a notifying
-    /// edge between its two resources.
+    /// Restores the refreshes that were still pending before the agent restarted. A pair `(a, b)`
+    /// means that resource `a` has changed and resource `b` has yet to be refreshed. The engine
+    /// refreshes `b` as soon as it gets a graph in which `a` notifies `b`.
     pub fn inherit_refreshes(&mut self, refreshes: Vec<(ResourceId, ResourceId)>) {
         self.inherited_refreshes.extend(refreshes);
     }
 
-    /// Drops the inherited refreshes that are still waiting for a graph with a matching edge.
+    /// Discards the refreshes from [`Engine::inherit_refreshes`] that have not been delivered yet.
     pub fn drop_inherited_refreshes(&mut self) {
         self.inherited_refreshes.clear();
     }
@@ -206,8 +206,8 @@ impl Engine {
         Some(at)
     }
 
-    /// Whether a run of this resource has started. If so, the resource's predecessors have
-    /// succeeded.
+    /// Whether a run of this resource has started. A run starts only after all predecessors have
+    /// succeeded, so callers can use this method to wait for the predecessors.
     pub fn was_run(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].was_run())
     }
@@ -274,7 +274,8 @@ impl Engine {
         }
     }
 
-    /// Updates the entries of a slot in the set of ready slots, the lock queues and the timers.
+    /// Brings the engine's bookkeeping in line with the state of one vertex. This covers the set
+    /// `ready`, the lock queues, the counts of retries and routine checks, and the timers.
     fn update_queues(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         if !slot.is_ready() {
@@ -300,13 +301,13 @@ impl Engine {
     }
 
     fn start_ready(&mut self, now: Timestamp) {
-        // Starting a run cannot change which other slots are ready. The vertex goes from pending to
-        // running, and both states make its successors wait.
+        // No update is needed between these starts. A vertex that starts goes from pending to
+        // running, and its successors wait in both states. So the other vertices stay ready.
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // `take` acquires a slot's locks and removes the slot from the lock queues in one
-        // operation, so other slots cannot overtake it.
+        // Next, start the vertices that need locks. A vertex leaves the lock queues only when it
+        // gets all of its locks, so no other vertex can overtake it.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {
@@ -333,9 +334,9 @@ impl Engine {
         self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
-    /// Whether there is no work left. A vertex counts as work if it is pending or running. It also
-    /// counts if it waits for a retry and its number of retries is limited. Blocked vertices,
-    /// unlimited retries and routine checks do not count as work.
+    /// Whether the engine has no work left. Work means a pending or running vertex, or a scheduled
+    /// retry. Blocked vertices and routine checks are not work. Neither are the retries of a vertex
+    /// that retries forever.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
         busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0

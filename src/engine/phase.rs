@@ -6,10 +6,12 @@ use super::{RunId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) id: RunId,
-    /// The value of `reasons` at the start of this run. `reasons` counts the vertex's reasons to
-    /// run. A reason that arrives later needs another run.
+    /// The value of the vertex's counter `reasons` when this run started. Each trigger, such as a
+    /// watch event, increments that counter. If the counter is higher when this run ends, the
+    /// vertex must run again.
     pub(super) covered_reasons: u64,
-    /// Whether this run started before the successors were notified of an earlier change.
+    /// The vertex's flag `pending_change`, moved here when this run started. If set, the resource
+    /// changed before this run, and its successors have yet to be notified.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

@@ -3,7 +3,8 @@
 use super::Timestamp;
 use crate::spec::Limit;
 
-/// The tokens of one vertex. The bucket stores only the time at which it will be full again.
+/// The token bucket that limits how often one vertex runs. Instead of a number of tokens, it stores
+/// the time at which it will be full again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TokenBucket {
     limit: Limit,
@@ -31,7 +32,8 @@ impl TokenBucket {
         there
     }
 
-    /// Takes a token even if the bucket is empty. The next token then becomes available later.
+    /// Takes a token even if the bucket is empty. In that case, the wait for the next token grows
+    /// by one interval.
     pub(super) fn take_in_advance(&mut self, now: Timestamp) {
         self.full_at = self.full_at.max(now).after(self.limit.every);
     }

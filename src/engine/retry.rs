@@ -1,12 +1,13 @@
-//! Retries of failed runs. A new reason to run, such as a watch event, resets the retry count.
+//! Retries of failed runs. The retry count is reset when something else triggers the vertex, such
+//! as a watch event.
 
 use std::time::Duration;
 
 use super::Timestamp;
 use crate::spec::{Meta, Retry};
 
-/// The shortest delay before a retry. It applies only if `delay` is unset or the number of retries
-/// is unlimited.
+/// The shortest delay before a retry with exponential backoff. The engine uses backoff if `delay`
+/// is unset or the number of retries is unlimited.
 const MIN_DELAY: Duration = Duration::from_secs(1);
 
 /// The upper limit of the exponential backoff.

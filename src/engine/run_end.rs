@@ -54,9 +54,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // This run started without a rate limit token, because its event looked like an echo
-            // (an event caused by the previous run). But this run changed something or failed, so
-            // the event was not an echo. Take the token now.
+            // The engine took the triggering event for an echo of the previous run's own change,
+            // and exempted it from the rate limit. But this run changed something or failed, so the
+            // event came from outside. Take the token now.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -129,9 +129,9 @@ impl Engine {
         self.failed(now, at, ended, timeout_message(limit));
     }
 
-    /// Handles the end of a run whose vertex has left the graph; returns `false` for other runs.
-    /// The result of the run is discarded. But if the run changed something, the next successful
-    /// run of the same resource notifies the successors.
+    /// Handles the end of a run whose vertex was removed or replaced in the meantime. Returns
+    /// `false` for other runs. The result of the run is discarded, with one exception. If the run
+    /// made a change, the replacing vertex notifies the successors after its next successful run.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {
@@ -184,8 +184,8 @@ impl Engine {
             .collect()
     }
 
-    /// Notifies the successors of a vertex after a successful run. Sends refreshes along notifying
-    /// edges, and reruns the successors that have failed.
+    /// Notifies the successors of a vertex after a successful run. If the run made a change, each
+    /// successor on a `notify` edge gets a refresh. Successors that have failed run again.
     fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
         if !changed && !recovered {
             return;

@@ -46,8 +46,8 @@ impl Timers {
         self.removed_runs.remove(&(due, resource.clone()));
     }
 
-    /// Records that a wake-up has arrived. If the wake-up was outdated, [`Timers::next_wake_up`]
-    /// requests the right time again.
+    /// Records that a wake-up has arrived. It may have been an outdated one, so
+    /// [`Timers::next_wake_up`] will ask for a wake-up again.
     pub(super) fn woken(&mut self) {
         self.requested = None;
     }
@@ -61,15 +61,15 @@ impl Timers {
         })
     }
 
-    /// Removes and returns the next resource whose vertex was removed or replaced, and whose old
-    /// run has reached its deadline.
+    /// Pops the next expired deadline of a leftover run, and returns the run's resource. A run is
+    /// left over if its vertex was removed or replaced while it ran.
     pub(super) fn next_removed_run(&mut self, now: Timestamp) -> Option<ResourceId> {
         let due = self.removed_runs.first().is_some_and(|(due, _)| *due <= now);
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)
     }
 
-    /// Returns the time of the next wake-up: the earliest of all timers and `other`. Returns `None`
-    /// if a wake-up is already requested for that time.
+    /// Returns the time of the next wake-up: the earliest timer, or the parameter `other` if that
+    /// is earlier. Returns `None` if a wake-up is already requested for that time.
     pub(super) fn next_wake_up(&mut self, other: Option<Timestamp>) -> Option<Timestamp> {
         let slot = self.slots.first().map(|(due, _)| *due);
         let gone = self.removed_runs.first().map(|(due, _)| *due);

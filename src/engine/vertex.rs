@@ -15,8 +15,8 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 use crate::spec::{Fields, Meta, Retry};
 
-/// After this many consecutive failures with the same error, further failures are expected and do
-/// not delay convergence.
+/// After this many consecutive failures with the same error, the engine treats the failure as
+/// permanent. Further failures with that error do not delay convergence.
 pub(super) const EXPECTED_AFTER: u8 = 3;
 
 /// The state of a watch.
@@ -43,35 +43,40 @@ pub(super) struct Successor {
 #[derive(Clone, Debug)]
 pub(super) struct VertexState {
     pub(super) id: VertexId,
-    /// Whether every event of this resource counts as a change, as for a `timer` resource.
+    /// Whether each watch event is treated as a change of the resource. True for a `timer`.
     pub(super) events_are_changes: bool,
     /// The vertex, shared with the graph.
     pub(super) vertex: Arc<Vertex>,
-    /// The last value that was sent for each key.
+    /// The latest value of each output that this resource sends to other resources.
     pub(super) sent: Fields,
     pub(super) watch: Watch,
     pub(super) phase: Phase,
     /// The vertex must wait, because an earlier version of its resource is still running.
     pub(super) awaits_old_run: bool,
-    /// Number of reasons to run so far, such as watch events and refreshes. This is a counter,
-    /// because a flag would lose a reason that arrives during a run.
+    /// Counts the triggers that this vertex has received, such as watch events and refreshes. A
+    /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
+    /// the run.
     pub(super) reasons: u64,
-    /// The value of `reasons` at the start of the last finished run.
+    /// How many of the triggers counted in the field `reasons` have been handled. A finished run
+    /// has handled all triggers that arrived before it started.
     pub(super) covered_reasons: u64,
-    /// Refreshes that no successful run has handled yet. The key is the resource that sent the
-    /// refresh. The value is the count in `reasons` when the refresh arrived.
+    /// The pending refreshes: no successful run has handled them yet. The key is the resource that
+    /// sent the refresh. The value is a copy of the counter `reasons` from when the refresh
+    /// arrived. It shows whether a run started before or after the refresh.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
-    /// The token bucket that limits how often events trigger runs, if `limit` is set.
+    /// The token bucket for the meta parameter `limit`, which limits how often an event can start a
+    /// run.
     pub(super) bucket: Option<Box<TokenBucket>>,
-    /// The rate limit is delaying an event. This flag is never set while the vertex has another
-    /// reason to run.
+    /// The rate limit is delaying an event. Any other trigger clears this flag, because the
+    /// resulting run handles the event too.
     pub(super) awaits_token: bool,
-    /// The next event is probably an echo, that is, a watch event caused by the last run's own
-    /// change. An echo takes no rate limit token.
+    /// Set if the last run has changed the resource, so that the watch will probably report that
+    /// change next. Such an event is called an echo, and is exempt from the rate limit.
     pub(super) expects_echo: bool,
-    /// The next run was triggered by an echo.
+    /// Set if the upcoming run is due to a presumed echo: a watch event that the previous run
+    /// caused.
     pub(super) next_from_echo: bool,
     /// The next poll, if the resource is polled.
     pub(super) poll: Option<Timestamp>,
@@ -80,16 +85,17 @@ pub(super) struct VertexState {
     pub(super) timer: Option<Timestamp>,
     /// The ticket that marks this vertex's place in the queues for locks.
     pub(super) ticket: Option<Ticket>,
-    /// The only reason to run is a routine check, and nothing is expected to change.
+    /// Set if the current or next run is only a routine check, such as a poll, and should find
+    /// nothing to change.
     pub(super) routine_check: bool,
     /// This vertex is included in the engine's count of routine checks.
     pub(super) counted_as_check: bool,
-    /// This vertex is included in the engine's count of scheduled retries. That count covers only
-    /// vertices with a limited number of retries.
+    /// Whether the engine's counter `limited_retries` includes this vertex. It should while a retry
+    /// is scheduled, unless the vertex retries forever.
     pub(super) counted_as_retry: bool,
-    /// True if the vertex is new. Also true if it has failed or been blocked since its last
-    /// successful run. When such a vertex succeeds, the engine retries the successors that have
-    /// failed.
+    /// Whether the next successful run counts as a recovery, which makes the failed successors run
+    /// again. The flag starts as true, and a successful run clears it. It is set again when the
+    /// vertex fails or is blocked.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.
@@ -107,13 +113,14 @@ pub(super) struct VertexState {
     failed_predecessors: usize,
     /// Number of unfinished predecessors that may refresh this vertex.
     unfinished_notifiers: usize,
-    /// Whether this vertex lets its successors run, makes them wait or blocks them. Each successor
-    /// uses this value when it counts its predecessors.
+    /// Whether this vertex lets its successors run, makes them wait or blocks them. The successors
+    /// derive their counts of unfinished and failed predecessors from this value.
     pub(super) gate: SuccessorGate,
 }
 
 impl VertexState {
-    /// Creates the state of a new vertex: not watched yet, with one reason to run.
+    /// Creates the state of a new vertex. The vertex is not watched yet, and is due for its first
+    /// run.
     pub(super) fn new(id: VertexId, vertex: &Arc<Vertex>, now: Timestamp) -> Self {
         VertexState {
             id,
@@ -158,7 +165,9 @@ impl VertexState {
         &self.vertex.meta
     }
 
-    /// Takes over unhandled refreshes and changes from `old`, the previous version of the resource.
+    /// Copies the pending notifications from the previous version of the resource. These are the
+    /// refreshes that the old vertex has not handled, and any change that it has not reported to
+    /// its successors.
     pub(super) fn inherit(&mut self, old: &VertexState) {
         self.refreshes = old.refreshes.keys().map(|from| (from.clone(), 1)).collect();
         self.pending_change = old.has_pending_change();
@@ -178,7 +187,8 @@ impl VertexState {
         }
     }
 
-    /// Adds a refresh that was still pending when the previous agent stopped.
+    /// Restores a refresh from the resource `from`. The refresh was still pending before the agent
+    /// restarted.
     pub(super) fn refresh(&mut self, from: ResourceId) {
         if self.reasons <= self.reasons_at_latest_run() {
             self.add_reason();
@@ -191,18 +201,20 @@ impl VertexState {
         self.covered_reasons > 0 || matches!(self.phase, Phase::Running(_))
     }
 
-    /// Whether a reason to run has arrived since the start of the last finished run.
+    /// Whether the vertex has received a trigger, such as a watch event, that no finished run has
+    /// handled.
     pub(super) fn is_dirty(&self) -> bool {
         self.reasons != self.covered_reasons
     }
 
-    /// Whether the vertex will run as soon as nothing blocks it. The rate limit may still delay it.
+    /// Whether the vertex needs a run, even if the rate limit is delaying that run.
     fn wants_to_run(&self) -> bool {
         self.is_dirty() || self.awaits_token
     }
 
-    /// Adds a reason to run. The next run covers all earlier reasons. The retry count of a failed
-    /// vertex is reset.
+    /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. That
+    /// run also takes the place of a scheduled retry or a delayed event. If the last run failed,
+    /// the retry count is reset.
     pub(super) fn add_reason(&mut self) {
         self.reasons += 1;
         (self.awaits_token, self.routine_check) = (false, false);
@@ -212,8 +224,8 @@ impl VertexState {
         }
     }
 
-    /// Adds an event as a reason to run. With `poll`, the retry count is kept, since a poll does
-    /// not mean that anything has changed.
+    /// Triggers a run because of an event. This normally resets the retry count. A vertex with the
+    /// meta parameter `poll` keeps its count, since a poll does not mean that anything has changed.
     fn add_event(&mut self) {
         let used = self.retries.used;
         self.add_reason();
@@ -230,8 +242,9 @@ impl VertexState {
         self.routine_check = rests;
     }
 
-    /// Handles an event of the watch. If the vertex keeps failing in the same way, the next run
-    /// counts as a routine check.
+    /// Handles a watch event. If the vertex keeps failing with the same error, the next run will
+    /// probably fail too. That run is then marked as a routine check, so that convergence does not
+    /// wait for it.
     pub(super) fn handle_event(&mut self, now: Timestamp) {
         let alike = self.keeps_failing();
         self.record_event(now);
@@ -255,8 +268,8 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Postpone the event until the run has ended. The run's result shows whether the run
-            // itself may have caused the event.
+            // Postpone the event until the run has ended. If the run turns out to have made a
+            // change, it probably caused the event itself, and the rate limit does not apply.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
@@ -266,8 +279,8 @@ impl VertexState {
         }
     }
 
-    /// Triggers a run for a recorded event if the rate limit allows it. The limit does not apply if
-    /// the previous run probably caused the event.
+    /// Triggers a run for a delayed event (see `awaits_token`), if the rate limit allows it now.
+    /// The limit does not apply if the previous run probably caused the event.
     pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
         if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
@@ -277,7 +290,7 @@ impl VertexState {
         }
     }
 
-    /// Starts a run, which handles all reasons to run that have arrived so far.
+    /// Starts a run. The run handles all triggers, such as watch events, that have arrived so far.
     pub(super) fn start_run(&mut self, id: RunId, now: Timestamp) {
         self.ticket = None;
         self.phase = Phase::Running(Box::new(Run {
@@ -325,7 +338,8 @@ impl VertexState {
         }
     }
 
-    /// Whether the vertex can start a run, apart from locks and pauses.
+    /// Whether the vertex can start a run. The caller must still check the locks and the engine's
+    /// mode.
     pub(super) fn is_ready(&self) -> bool {
         matches!(self.phase, Phase::Idle)
             && self.watch == Watch::Armed
@@ -342,8 +356,8 @@ impl VertexState {
         self.was_troubled |= state.successor_gate() == SuccessorGate::Blocked;
     }
 
-    /// Whether the resource has changed and its successors have not been notified yet. While the
-    /// vertex runs, this flag is stored in the run.
+    /// Whether the resource has changed and its successors have not been notified yet. Checks two
+    /// places, because `start_run` moves the flag `pending_change` into the [`Run`].
     pub(super) fn has_pending_change(&self) -> bool {
         self.pending_change || matches!(&self.phase, Phase::Running(run) if run.pending_change)
     }
@@ -368,9 +382,11 @@ impl VertexState {
         }
     }
 
-    /// Computes whether the successors may run, have to wait or are blocked. The successors also
-    /// wait while this vertex may still get a refresh from one of its predecessors. Without this
-    /// wait, the successors could run before that refresh.
+    /// Computes whether the successors may run, have to wait or are blocked.
+    ///
+    /// Suppose `a` notifies `b`, and `b` comes before `c`. While `a` is unfinished, it may still
+    /// refresh `b`. So `b` makes `c` wait, even if `b` itself has nothing to do. Otherwise `c`
+    /// could run before `b` is refreshed.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
         match self.state.successor_gate() {
             SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,
@@ -397,7 +413,7 @@ impl VertexState {
         self.unfinished_notifiers = 0;
     }
 
-    /// Adds a predecessor and counts its state.
+    /// Adds a predecessor, and updates the counts of unfinished and failed predecessors.
     pub(super) fn link_predecessor(&mut self, from: usize, gate: SuccessorGate, notify: bool) {
         self.predecessors.push(from);
         self.predecessor_moved(SuccessorGate::Open, gate, notify);

@@ -91,7 +91,7 @@ impl Tally {
 /// Public view of one vertex.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VertexView<'a> {
-    /// Resource and generation.
+    /// Identifies the resource and its version.
     pub id: &'a VertexId,
     /// The state of the vertex.
     pub state: State,
@@ -226,8 +226,8 @@ impl Engine {
         summary
     }
 
-    /// All vertices with a run under way, including those that left the graph. A shutdown waits for
-    /// them.
+    /// Returns all vertices that are running. This includes vertices that were removed or replaced
+    /// during their run. A shutdown waits for all of them.
     pub fn running(&self) -> impl Iterator<Item = &VertexId> {
         let gone = self.removed_runs.values().map(|gone| &gone.vertex);
         let here = self.slots.iter().filter(|slot| matches!(slot.phase, Phase::Running(_)));

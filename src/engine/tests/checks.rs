@@ -1,5 +1,5 @@
-//! Checks that compare the engine with the reference model. Each command and the state after each
-//! step must match the model's prediction.
+//! Compares the engine with the reference model. Each command and the state after each step must
+//! match the model's prediction.
 
 use std::collections::BTreeMap;
 
@@ -75,8 +75,9 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock that this vertex needs and that has no room for another run. Vertices that
-    /// are ahead in the queue also count as holders of the lock. `before` selects these vertices.
+    /// Returns a lock that this vertex needs but cannot get now. A lock is unavailable if its
+    /// holders and the vertices ahead in its queue add up to the lock's limit. The closure `before`
+    /// says whether a waiting vertex is ahead of this vertex.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -256,8 +257,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // Skip vertices that run only for a routine check. A poll also counts as an event, but
-            // the run for a poll may still be waiting for a rate limit token.
+            // A poll counts as an event too, but its run may still be delayed by the rate limit.
+            // That event is not lost, so accept a vertex whose routine check is still to come.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

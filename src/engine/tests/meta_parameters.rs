@@ -188,8 +188,8 @@ fn refreshes_and_first_runs_need_no_token() {
     assert_eq!(world.commands(), "run:a refresh:b run:a refresh:b run:a refresh:b");
 }
 
-/// A run reverts each external edit, as long as the rate limit has tokens left. The watch event for
-/// the run's own change takes no token.
+/// The resource undoes each external edit, as long as the rate limit has tokens left. Undoing an
+/// edit causes another watch event, which must not cost a token.
 #[test]
 fn events_caused_by_a_run_itself_need_no_token() {
     let mut world = TestEngine::settled("a@limit/5000/5");
@@ -206,7 +206,8 @@ fn events_caused_by_a_run_itself_need_no_token() {
     assert_eq!(healed, 5);
 }
 
-/// An external event costs a token, even if the engine first assumed that a run had caused it.
+/// The rate limit exempts an event that seems to come from the resource's own run. If the event
+/// turns out to be external, it must count against the limit after all.
 #[test]
 fn foreign_event_mistaken_for_an_echo_costs_a_token() {
     let mut world = TestEngine::settled("a@limit/5000/4");
@@ -288,7 +289,7 @@ fn repeated_equal_failures_do_not_delay_convergence() {
     assert!(!world.engine.is_quiescent(), "after a recovery, events count as work");
 }
 
-/// Regression test: the engine did not converge when two polled vertices failed in turn.
+/// Regression test: the engine never converged if two vertices with `poll` took turns failing.
 #[test]
 fn polls_do_not_reset_retry_count() {
     let mut world = TestEngine::new();

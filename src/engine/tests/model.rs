@@ -39,7 +39,7 @@ struct Running {
     from_echo: bool,
 }
 
-/// A run under way. It can outlive its vertex.
+/// A run that has not ended yet. It can outlive its vertex.
 pub(super) struct ModelRun {
     pub(super) vertex: VertexId,
     pub(super) run: RunId,
@@ -49,7 +49,8 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket, measured in nanoseconds. A negative level is a debt.
+/// A token bucket. Its level is stored as nanoseconds of refill time, so one token equals
+/// `limit.every`. The level is negative after tokens were taken in advance.
 struct Tokens {
     limit: Limit,
     level: i128,
@@ -89,8 +90,8 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// `reason` is the clock reading when the vertex last got a reason to run. `checked` is the
-    /// clock reading when the last finished run began.
+    /// The last time that something triggered the vertex. The vertex must run if this is later than
+    /// the field `checked`, which is the start time of the last completed run.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -102,13 +103,14 @@ pub(super) struct ModelVertex {
     pub(super) touched: u64,
     pub(super) started: u64,
     tokens: Option<Tokens>,
-    /// `Some` while the rate limit delays an event. The inner value is the time of the next token,
-    /// if known.
+    /// `Some` while the rate limit delays an event. The inner value says when the rate limit will
+    /// allow the next run, if that time is known.
     pub(super) awaits_token: Option<Option<Timestamp>>,
     expects_echo: bool,
     next_from_echo: bool,
     pub(super) poll: Option<Timestamp>,
-    /// The only reason to run is a routine check, and nothing is expected to change.
+    /// Set if the current or next run is only a routine check, such as a poll, and should find
+    /// nothing to change.
     routine_check: bool,
     used: u32,
     pub(super) retry_at: Option<Timestamp>,
@@ -148,7 +150,8 @@ impl ModelVertex {
         }
     }
 
-    /// Adds an event as a reason to run. Polls do not reset the retry count.
+    /// Triggers a run because of an event. This normally resets the retry count. A vertex with the
+    /// meta parameter `poll` keeps its count, since its events are just polls.
     fn add_event(&mut self, clock: u64) {
         let used = self.used;
         self.add_reason(clock);
@@ -204,7 +207,8 @@ impl ModelVertex {
         wait
     }
 
-    /// Schedules a retry after a failure, unless there is another reason to run.
+    /// Schedules a retry after a failed run. No retry is needed if something triggered the vertex
+    /// during the run, because the vertex then runs again anyway.
     fn failed(&mut self, now: Timestamp) {
         if self.is_dirty() {
             self.used = if self.meta().poll.is_some() { self.used } else { 0 };
@@ -248,7 +252,7 @@ pub(super) struct Model {
     hurried: bool,
     pub(super) stops: usize,
     pub(super) converged: bool,
-    /// A routine check changed something or failed.
+    /// Set when a routine check, such as a poll, has made a change or ended in a new error.
     pub(super) check_found_work: bool,
     pub(super) quiet_since: Option<Timestamp>,
     pub(super) wake: Option<Timestamp>,
@@ -285,7 +289,7 @@ impl Model {
         }
     }
 
-    /// Sends an event, checks the commands, and returns their number.
+    /// Sends an event to the engine and checks the resulting commands. Returns how many there were.
     pub(super) fn send(&mut self, event: Event) -> Result<usize, String> {
         self.clock += 1;
         let mut expected = self.expected_commands(&event);
@@ -494,8 +498,8 @@ impl Model {
             (open_run.is_some(), open_run.is_some_and(|open_run| open_run.timed_out));
         let (clock, now) = (self.clock, self.now);
         if self.vertex_mut(vertex).is_none() {
-            // The vertex has left the graph. If the run changed something, the next version of the
-            // resource notifies the successors.
+            // The vertex was removed or replaced during its run. If the run made a change and a new
+            // vertex replaced the old one, the new vertex must report that change.
             let successor = self.vertices.get_mut(&vertex.resource).filter(|_| is_this);
             if let (Some(successor), Ok(Outcome::Changed(_))) = (successor, &result) {
                 successor.pending_change = true;

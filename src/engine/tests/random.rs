@@ -16,9 +16,9 @@ use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
 
 /// The names of all vertices. An edge always leads to a name later in this list.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-/// The index of the vertex that has `noop`. `TICKS` is the index of the vertex whose events count
-/// as changes.
+/// The index in `NAMES` of the vertex with the meta parameter `noop`.
 const NOOP: usize = 2;
+/// The index in `NAMES` of the vertex that acts like a timer: each of its events is a change.
 const TICKS: usize = 1;
 
 /// Number of versions of a vertex. Each has its own meta parameters.
@@ -36,8 +36,8 @@ enum End {
     Failed,
 }
 
-/// One step of a schedule. If a step needs a vertex or a run, it carries a number. The number
-/// selects among the vertices or runs that exist at that moment. Every step is therefore valid in
+/// One step of a schedule (a random test case). A step that acts on a vertex or a run holds a
+/// number, which picks among those that exist at that moment. Every step is therefore valid in
 /// every state.
 #[derive(Clone, Copy, Debug)]
 enum Op {
@@ -123,7 +123,8 @@ impl Link {
     }
 }
 
-/// The meta parameters of one version of a vertex. Half of the versions have none.
+/// Derives random meta parameters from a vertex's index and version number. Half of the results are
+/// the defaults, apart from `noop`.
 fn meta(at: usize, version: i64) -> Meta {
     let mut dice = Dice(at as u64 * 1_000 + version as u64);
     let mut meta = Meta { noop: at == NOOP, ..Meta::default() };
@@ -204,7 +205,7 @@ impl Plan {
     }
 }
 
-/// A schedule that is being played.
+/// The state of one random test case while it runs.
 struct Schedule {
     model: Model,
     plan: Plan,
@@ -278,7 +279,9 @@ impl Schedule {
         vertices.get(pick % vertices.len().max(1)).map(|(vertex, _)| vertex.clone())
     }
 
-    /// Activates a pending watch. Sometimes replaces an active watch instead.
+    /// Reports to the engine that one of its inactive watches is active now. If all watches are
+    /// active, one call in five reports a watch as active again, as an agent does after replacing
+    /// it.
     fn arm(&mut self, pick: usize) -> Result<(), String> {
         let vertices = self.model.vertices();
         let unarmed: Vec<_> = vertices.iter().filter(|(_, armed)| !armed).collect();
@@ -340,7 +343,8 @@ impl Schedule {
     }
 
     /// Answers all commands until the engine converges, and ends every run with the result `end`.
-    /// If any vertex is polled, stops as soon as there is no work left.
+    /// Polling can keep the engine from ever converging. So if the graph has a vertex with `poll`,
+    /// it is enough that no work is left.
     fn settle(&mut self, end: End) -> Result<(), String> {
         self.send(Event::Complete(true))?;
         for _ in 0..10_000 {
@@ -360,8 +364,9 @@ impl Schedule {
         Err("the engine never converges".into())
     }
 
-    /// Ends the schedule. The engine must converge when all runs fail, and also when all runs
-    /// succeed. After that, it must report exactly once that it has stopped.
+    /// Runs the final checks of a test case. First every run is made to fail, then every run is
+    /// made to succeed. The engine must converge both times. Finally the engine is stopped, and
+    /// must report the stop exactly once.
     fn finish_schedule(&mut self) -> Result<(), String> {
         if !self.model.stopping && self.model.graph.is_some() {
             self.send(Event::Resume)?;
@@ -419,8 +424,8 @@ impl Drop for SeedOnPanic {
     }
 }
 
-/// The seeds to play. `QUORATE_SCHEDULES` sets their number, and `QUORATE_SCHEDULE` selects a
-/// single one.
+/// The random seeds to test, one for each test case. `QUORATE_SCHEDULES=N` tests N seeds, and
+/// `QUORATE_SCHEDULE=N` tests only seed N.
 fn schedules() -> std::ops::Range<u64> {
     let asked = |name| {
         let text = std::env::var(name).ok()?;

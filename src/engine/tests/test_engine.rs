@@ -13,7 +13,8 @@ use crate::ident::ResourceId;
 use crate::kind::{Context, Outcome, Resource, Watch};
 use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore, Value};
 
-/// A resource that does nothing. It only declares whether its events count as changes.
+/// A stub resource for engine tests. If `ticks` is set, the engine treats each watch event as a
+/// change of the resource, as it does for a timer.
 #[derive(Debug)]
 struct FakeResource {
     ticks: bool,
@@ -32,7 +33,8 @@ impl Resource for FakeResource {
     }
 }
 
-/// Creates a vertex. `version` stands for its fields.
+/// Creates a vertex whose only field is `version`. Pass another version to simulate an edited
+/// resource.
 pub(super) fn vertex(name: &str, version: i64, meta: Meta, ticks: bool) -> Vertex {
     Vertex {
         id: id(name),
@@ -67,7 +69,8 @@ pub(super) fn sent(number: i64) -> Fields {
 
 /// Parses a graph from space-separated items:
 /// - `a` is a vertex, and `a=2` is the same vertex with changed fields.
-/// - `a!` has `noop`, and the events of `a*` count as changes.
+/// - `a!` is a vertex with the meta parameter `noop`.
+/// - `a*` is a vertex that acts like a timer: each of its watch events is treated as a change.
 /// - `a>b` is an edge, and `a>>b` is one that notifies.
 /// - `b<a` makes b receive a value from a.
 /// - `a@retry/3,delay/500` sets meta parameters, with times in milliseconds.
@@ -128,7 +131,8 @@ pub(super) struct TestEngine {
     pub(super) now: Timestamp,
     /// Whether each `Watch` command is answered immediately with a `Watching` event.
     pub(super) watches_answered: bool,
-    /// The newest version of each resource that was watched.
+    /// The vertex ID from the latest `Watch` command for each resource, by the name of the
+    /// resource.
     pub(super) watched: BTreeMap<String, VertexId>,
     /// The unfinished runs, by the name of the resource.
     pub(super) runs: BTreeMap<String, (VertexId, RunId)>,

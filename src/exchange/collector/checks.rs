@@ -18,8 +18,8 @@ use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
 /// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
-/// be a symbolic link. If `path` names the directory itself, `path` must end with a slash.
-/// Otherwise an export could replace the directory with a file.
+/// be a symbolic link. The directory's own path without a trailing slash also counts as an escape.
+/// Such a path denotes a file, so an export could use it to replace the directory.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {
@@ -28,8 +28,8 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
     }
 }
 
-/// Fails if `path` is the rule's own directory (`within`) and the export sets the mode, owner or
-/// group of this directory.
+/// Rejects an export that sets the mode, owner or group of the rule's target directory (the
+/// parameter `within`). An export may set them for paths below that directory.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {
@@ -147,8 +147,9 @@ pub(super) fn consent_to_kind(
     }
 }
 
-/// Checks that the rule's `allow` list permits the effects of these fields. `given` holds only the
-/// fields that the exporting host chose. `whole` holds all fields.
+/// Checks that the rule's `allow` list permits what these fields do, such as removing a key. The
+/// parameter `given` holds only the fields that the exporting host chose, and `whole` holds all
+/// fields.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
     kind: &str,
@@ -167,7 +168,8 @@ pub(super) fn consent_to_fields(
     Ok(())
 }
 
-/// The entries that the rule's `allow` list needs for these fields, and the reason for each.
+/// Returns the permissions that a rule must list under `allow` before it may apply these fields.
+/// Each permission comes with an explanation for the error message.
 pub(super) fn needed_consents(
     kind: &str,
     given: &Fields,

@@ -1,6 +1,6 @@
 //! Resolves conflicts between two collected resources, or between a collected resource and a
-//! resource of the local graph file. If exporting hosts disagree and the rule chooses no winner,
-//! this host keeps the version that it applied before.
+//! resource of the local graph file. Two hosts may export the same resource with different fields.
+//! Unless the collect rule chooses a winner, this host then keeps what it applied before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -15,15 +15,17 @@ use crate::kind;
 use crate::spec::Fields;
 use crate::spec::rule::{Conflict, label};
 
-/// The candidate that won among all candidates with the same kind and name.
+/// The resource that this host chose among all exports with the same kind and name.
 struct ChosenCandidate {
     collected: Collected,
     target: Option<PathBuf>,
 }
 
-/// Returns the resources that win their conflicts, and adds the losing exports to `held`. Also
-/// returns whether a conflict blocks an export that this host may have applied before. `candidates`
-/// must be sorted by kind and name.
+/// Resolves conflicts, and returns the resources to apply. The exports that lose are added to
+/// `held`, the list of exports that are not applied. `candidates` must be sorted by kind and name.
+///
+/// The returned flag is true if several exports compete for a path and none of them wins. One of
+/// them may have been applied earlier, and its file must then be left alone.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -63,8 +65,8 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
 }
 
 /// Makes one resource from candidates with the same kind and name. If their fields differ, the
-/// rule's `conflict` setting chooses the winner. Without a winner, this host keeps the version that
-/// it applied before, as long as some host still exports that version.
+/// rule's `conflict` setting chooses the winner. If there is no winner, this host keeps the
+/// resource as it is applied now, provided that some host still exports those fields.
 fn among_exporters(
     group: &[Candidate],
     applied: &[Collected],
@@ -160,9 +162,9 @@ fn differing(group: &[Candidate]) -> String {
     all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
 }
 
-/// Takes the resources that manage the same path, and splits them into groups. The members of a
-/// group conflict with each other. Resources that manage different parts of the file, such as
-/// lines, conflict only if another resource manages the whole file.
+/// Splits the resources that manage the same path into groups, so that conflicts exist only within
+/// a group. If each resource manages only a part of the file, such as a line, there is one group
+/// for each part. If any resource manages the whole file, all resources form a single group.
 fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     let part = |one: &Collected| kind::find(one.id.kind())?.subject(&one.id, &one.fields);
     let Some(parts) = all.iter().map(part).collect::<Option<Vec<String>>>() else {
@@ -174,7 +176,8 @@ fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
 }
 
 /// Ensures that only one resource manages each path or line. A local resource always keeps its
-/// path. If several collected resources conflict, only the resource that was applied before stays.
+/// path. Among collected resources, the winner is the resource that is already applied. If there is
+/// not exactly one such resource, all of them lose.
 fn one_per_target(
     winners: Vec<ChosenCandidate>,
     occupied: &Occupied,

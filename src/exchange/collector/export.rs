@@ -1,6 +1,6 @@
 //! The input and the output of a collect rule: an export, and the candidate resource that the rule
-//! makes from it. A rule cannot use sealed (encrypted) fields in conditions, names or paths,
-//! because all three appear in messages.
+//! makes from it. A rule cannot use sealed (encrypted) fields in conditions, names or paths. Those
+//! appear in logs and error messages, which would reveal the secret.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -44,8 +44,8 @@ pub(super) fn opened(
 /// The values that templates can use, with and without the sealed fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// The values including the decrypted fields. Only the template of a secret field may use them,
-    /// because secret fields are never printed.
+    /// The same values, plus the decrypted fields. They must not leak into logs. So a template may
+    /// use them only to fill a secret field, since such a field is never printed.
     pub(super) opened: Option<Vars<'a>>,
 }
 

@@ -83,8 +83,9 @@ fn one(
         })
 }
 
-/// Checks that the rule may create a powerful kind such as `exec`. A gathered resource needs the
-/// same `allow` entries as a resource that is collected directly.
+/// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. A
+/// dangerous resource such as `exec` needs `allow: [power]`. It also needs `unauthenticated` if any
+/// exporting host is not authenticated. Rules without `gather` have the same requirements.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -157,16 +158,16 @@ fn make(
     Ok((fields, built, target))
 }
 
-/// Finds the first export that makes a template fail with `error`. `render` renders the template
-/// and returns the error, if any. Each call passes it the first n items of `exports`, and n can be
-/// 0.
+/// Finds the first export that makes a template fail with `error`. The closure `render` renders the
+/// template for a list of exports, and returns the error, if any. The search calls the closure with
+/// prefixes of `exports`, including the empty prefix.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Blame an export for the template error only if the error is about an undefined value. Values
-    // under `me` describe this host, so no export is to blame for them.
+    // An export can be the cause only if the error is about an undefined value. Template variables
+    // such as `me.host` describe this host, so they are not affected by exports.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;
@@ -177,8 +178,7 @@ fn cause<'a>(
     exports.get(good).copied().filter(|_| is_same)
 }
 
-/// The values of these exports for use in templates: one version with the sealed fields, and one
-/// without.
+/// Returns the template variables for these exports, both with and without the decrypted fields.
 fn seen<'a>(
     context: &'a Context<'_>,
     exports: &[&'a Export],

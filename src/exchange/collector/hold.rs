@@ -1,6 +1,8 @@
-//! Lets a rule keep its previous resources (its "last set") even though the exports have changed. A
-//! rule keeps them if there are too few or too many exports, if the number of exports drops
-//! suddenly, or if the rule is waiting for more changes.
+//! Lets a rule keep its previous resources (its "last set") even though the exports have changed.
+//! This happens in three cases:
+//! - There are too few or too many exports.
+//! - The number of exports drops suddenly.
+//! - The rule is waiting for more changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,9 +32,9 @@ struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
     drop: SuddenDrop,
-    /// The exports that a rule with `wait` applied last. While this is `None`, the rule applies
-    /// changes without waiting. It is `None` until all exports are known, and again after the graph
-    /// file or the site settings have changed.
+    /// The exports that are currently in effect, if the rule has a `wait` setting. While this field
+    /// is `None`, the rule applies changes without waiting. It is `None` until all exports are
+    /// known, and again after the graph file or the site settings have changed.
     settled: Option<Settled>,
 }
 
@@ -40,9 +42,10 @@ struct Hold {
 /// deliberate withdrawal.
 #[derive(Clone, Default)]
 struct SuddenDrop {
-    /// The number of exports that the rule last accepted.
+    /// The baseline for detecting a drop: the most recent number of exports that was accepted.
     good: usize,
-    /// The time at which the rule accepts the drop and stops keeping its previous resources.
+    /// Set after a sudden drop. Until this time, the rule leaves its resources unchanged. After it,
+    /// the lower number of exports becomes the new baseline.
     until: Option<Duration>,
     /// Whether an operator has allowed the drop with `quorate collect accept`.
     accepted: bool,
@@ -54,7 +57,7 @@ struct Settled {
     change: Option<Change>,
 }
 
-/// Changed exports that a rule with `wait` has not applied yet.
+/// A change in the exports that has not been applied yet because of the rule's `wait` setting.
 #[derive(Clone)]
 struct Change {
     exports: Vec<Judged>,
@@ -89,15 +92,16 @@ impl Holds {
         self.0.values_mut().for_each(|hold| hold.settled = None);
     }
 
-    /// Makes the rule accept its next set of exports despite a sudden drop.
+    /// Lets the rule apply its current exports, even though their number has suddenly dropped. Has
+    /// no effect unless the rule has detected such a drop.
     pub(super) fn accept(&mut self, rule: &str) {
         if let Some(hold) = self.0.get_mut(rule).filter(|hold| hold.drop.until.is_some()) {
             hold.drop.accepted = true;
         }
     }
 
-    /// Whether the rule is keeping its previous resources because many exports suddenly
-    /// disappeared.
+    /// Whether the rule has detected a sudden drop in the number of exports, and has not accepted
+    /// it yet. During that time, the rule leaves its resources unchanged.
     pub(super) fn keeps(&self, rule: &str) -> bool {
         self.0.get(rule).is_some_and(|hold| hold.drop.until.is_some())
     }
@@ -118,8 +122,9 @@ impl Holds {
         changes.map(|change| change.due).filter(move |due| *due > now)
     }
 
-    /// Finds the rules that are delaying changes because of `wait`. Maps the index of each such
-    /// rule to its previous exports, which stay applied during the delay.
+    /// Finds the rules that must not apply a change yet, because their `wait` time is still
+    /// running. Returns a map from the index of each such rule to the exports that it selected
+    /// before the change. The rule keeps using those exports for now.
     pub(super) fn waiting(
         &mut self,
         context: &Context<'_>,
@@ -138,15 +143,17 @@ impl Holds {
                     waiting.insert(at, settled.exports.clone());
                 }
             } else {
-                // Start delaying changes only after all exports are known.
+                // The `wait` setting takes effect only once all exports are known. Until then, the
+                // rule applies each change immediately.
                 *settled = context.known.now.then_some(Settled { exports, change: None });
             }
         }
         waiting
     }
 
-    /// Checks the number of exports of each rule, given in `counts`. If the number violates
-    /// `expect`, the rule keeps its previous resources. Returns whether any rule was affected.
+    /// Enforces the `expect` setting of each rule, which says how many exports the rule should
+    /// find. The parameter `counts` holds the actual number for each rule. A rule with an
+    /// unexpected number keeps its previous resources. Returns whether that happened to any rule.
     pub(super) fn expect(
         &mut self,
         context: &Context<'_>,
@@ -182,7 +189,7 @@ impl Holds {
 
 impl SuddenDrop {
     /// Checks whether the number of exports has dropped by more than `max_drop` percent. If so,
-    /// returns the required minimum as text for a message.
+    /// returns a text for the error message that says how many exports were expected.
     fn violated(&mut self, expect: Expect, count: usize, now: Duration) -> Option<String> {
         let percent = usize::from(expect.max_drop?);
         let hold = expect.hold.map_or(HOLD, Duration::from_secs);
@@ -244,8 +251,8 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
     }
 }
 
-/// Returns the currently applied resources of a rule as candidates, except for resources that are
-/// being removed.
+/// Returns the resources that a rule applies now, so that they can take the place of its new
+/// candidates. Leaves out resources that are being removed or are no longer permitted.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
     let again = |one: &Collected| {
@@ -270,8 +277,10 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 }
 
 /// Whether every host that exports this resource is barred. A host is barred if it is
-/// decommissioned or the export policy denies its export. The policy check needs the export's
-/// original name, so the check is skipped if the rule renames the resource.
+/// decommissioned, or if the export policy denies its export.
+///
+/// The policy is checked against the export's name, but only the resource's name is known here. If
+/// the rule renames or gathers exports, the two names differ, so the policy is not checked.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -293,8 +302,8 @@ fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> boo
         })
 }
 
-/// Whether the rule in its current form could have made this resource. An earlier rule with the
-/// same ID may have had other settings or a longer `allow` list.
+/// Whether the rule in its current form could have made this resource. The rule may have been
+/// edited since it made the resource, for example to shorten its `allow` list.
 pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool {
     let declared = &rule.declared;
     let fits = match &declared.gather {
@@ -306,9 +315,11 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
         && (!powerful || declared.allow.contains(&Consent::Power))
 }
 
-/// For rules with `gone: freeze`, keeps resources whose exports have disappeared. A resource is not
-/// kept if its path is now forbidden, if the rule lacks a required `allow` entry, or if the export
-/// policy denies the export.
+/// Implements `gone: freeze`: such a rule keeps a resource after its export has disappeared.
+///
+/// An export can also be missing from `candidates` because it was rejected. Its resource is not
+/// kept if the reason is a forbidden path (XC04), a missing `allow` entry (XC06), or an exclusion
+/// such as by the export policy (XC14).
 pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {

@@ -89,8 +89,9 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Groups the verdicts by their result. A rule with `wait` may be delaying changes. For such a
-    /// rule, the earlier verdicts in `waiting` are used instead of the current verdicts.
+    /// Sorts the exports by what the rules decided: selected, gathered or not applied. The
+    /// parameter `waiting` lists the rules that are delaying a change, each with its decisions from
+    /// before the change. For those rules, the earlier decisions are used.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -128,8 +129,9 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // An excluded export (XC14) stays in `held`. When a rule with `gone: freeze` finds
-                // the export there, the rule no longer keeps the export's resource.
+                // An export that is excluded (XC14) must go into the list `held`, even if it is
+                // encrypted for other hosts. `hold::freeze` looks there to tell an excluded export
+                // from a withdrawn one. It keeps the resource only for the latter.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

@@ -89,7 +89,8 @@ pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candida
     make(rule, one).map_err(|(code, text)| held(address.id(), &address.from, code, &text, ""))
 }
 
-/// The error for an export that needs an entry in `allow`. Legacy rules have no `allow` list.
+/// Builds the error for an export that only a rule with an `allow` entry may collect. A legacy rule
+/// (in mgmt's format) cannot have such an entry, so it always rejects the export.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
     let text =

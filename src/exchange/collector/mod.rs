@@ -5,11 +5,11 @@
 //! In one step, the collector:
 //! - compiles the rules that have changed
 //! - evaluates the rules for the exports that have changed ([`judgements`])
-//! - keeps a rule's previous resources if the number of its exports is unexpected ([`hold`])
-//! - makes one resource from many exports ([`gather`])
+//! - keeps a rule's previous resources if the rule finds too few or too many exports ([`hold`])
+//! - combines many exports into one resource, for rules that ask for this ([`gather`])
 //! - resolves conflicts ([`conflicts`])
 //! - removes resources that no host exports any more ([`removal`])
-//! - adds the edges of the rules ([`order`])
+//! - adds the ordering and notification edges that the rules declare ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
 //! export. All legacy rules (in mgmt's format) for the same kind act as one rule. The combined rule
@@ -67,10 +67,10 @@ pub struct Input<'a> {
     /// Whether `exports` is complete for all channels and kinds that the rules use.
     pub known: KnownExports,
     /// The collected resources that this host applies now. If two hosts export conflicting versions
-    /// of a resource, the version in this list stays.
+    /// of a resource and the rule chooses neither, the version in this list wins.
     pub applied: &'a [Collected],
-    /// Resources that have been removed since the previous step. They were removed because no host
-    /// exports them any more.
+    /// Resources that the agent has removed since the previous step, after their exports were
+    /// withdrawn.
     pub removed: &'a [ResourceId],
     /// The rules that may exceed `max_drop` in this step, because an operator ran
     /// `quorate collect accept`.
@@ -78,7 +78,8 @@ pub struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Creates the input for a host that can read all exports and has not applied any yet.
+    /// Creates the input of [`Collector::step`] for a host that can read all exports and has not
+    /// applied any yet.
     pub fn new(
         program: &'a Arc<Program>,
         me: &'a ThisHost,
@@ -90,7 +91,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Whether this host has read all exports in the channels and kinds that its rules use.
+/// Whether this host has read all exports that its collect rules could select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownExports {
     /// Whether the list of exports is complete now. If so, an export that is missing from the list
@@ -101,14 +102,16 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// The default is meant for exports that were read from a file. `now` is false, because an
-    /// export that is missing from the file may still exist in the store.
+    /// The default is meant for exports that were read from a file. An export that is missing from
+    /// the file may still exist in the store. So the list does not count as complete, and the field
+    /// `now` is false.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
 }
 
-/// Keeps the results of earlier steps, so that the cost of a step depends only on the changes.
+/// Turns exports into resources of this host. It caches results between calls of
+/// [`Collector::step`], so the cost of a call depends only on what has changed.
 #[derive(Clone, Default)]
 pub struct Collector {
     /// The parsed graph file of the last step.
@@ -128,8 +131,9 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector. `pending_removals` are resources that were collected before the agent
-    /// restarted. The collector removes them when no host exports them any more.
+    /// Creates a collector. The parameter `pending_removals` lists resources from before the agent
+    /// restarted that may need a removal. The collector removes each of them once its export is
+    /// withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -161,8 +165,9 @@ impl Collector {
         }
     }
 
-    /// Whether this rule keeps its previous resources because it lost more exports than `max_drop`
-    /// allows. An operator can then accept the drop.
+    /// Whether this rule is holding back an update: the number of matching exports fell by more
+    /// than its `max_drop` setting allows. The rule leaves its resources unchanged for now. An
+    /// operator can end this with `quorate collect accept`.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
     }
@@ -173,7 +178,8 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Marks `program` as unchanged: it has the same content as the graph file of the last step.
+    /// Tells the collector that this parsed graph file has the same content as the one that it last
+    /// processed. The collector then keeps its cached results.
     pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
         self.program = Arc::downgrade(program);
     }
@@ -196,8 +202,9 @@ impl Collector {
             return;
         }
         if !(same_program && same_host) {
-            // Keep only a weak pointer. A reload of the graph file can change the `Program` in
-            // place only while the `Program` has a single owner.
+            // Keep only a weak pointer. A reload of the graph file edits the `Program` through
+            // `Arc::make_mut`. With a second strong pointer, that call would copy the whole
+            // `Program`.
             self.program = Arc::downgrade(program);
             self.program_here = match program.on_host(me) {
                 Cow::Borrowed(_) => None,
@@ -348,8 +355,8 @@ impl<'a> Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the result for all exports. `judged` contains the verdict of the collect rules on
-    /// each export.
+    /// Decides which resources to apply, and why the other exports are not applied. The parameter
+    /// `judged` contains the verdict of the collect rules on each export.
     fn collect(
         &self,
         judged: &[judgements::Judged],
@@ -375,8 +382,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // Add `sealed_for_others` to `held` only after the removals are decided. An export that is
-        // sealed for another host must not prevent a removal.
+        // `removal::remove` may spare a resource if its export is in `held`. An export that is
+        // encrypted for another host must not have that effect, so add those exports only now.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();
