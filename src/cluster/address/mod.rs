@@ -261,7 +261,7 @@ mod tests {
                 "the client URL and the peer URL need different ports",
             ),
             ("0.0.0.0:5", "127.0.0.1:6", true, "use an address that other hosts can reach"),
-            ("https://127.0.0.1:5", "http://127.0.0.1:6", false, "requires it; use https://"),
+            ("https://127.0.0.1:5", "http://127.0.0.1:6", false, "requires TLS; use https://"),
         ] {
             let said = judged(&[client], &[peer], &[], insecure);
             assert!(said.contains(want), "{client} {peer}: {said}");
