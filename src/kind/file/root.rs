@@ -6,7 +6,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -168,18 +168,36 @@ impl Root {
 /// fails with `EBUSY`.
 fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> {
     let flags = passage() | OFlag::O_NOFOLLOW;
-    if stay {
-        let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV);
-        match openat2(dir, name, how) {
-            Err(Errno::EXDEV) => return Err(Errno::EBUSY),
-            // `openat2` is not available, so use `openat`, which does not detect mount points.
-            // `sweep` also compares device numbers. That check finds a mount of another file
-            // system, but misses a bind mount from the same file system.
-            Err(Errno::ENOSYS | Errno::EPERM) => {}
-            entered => return entered,
-        }
+    if !stay {
+        return openat(dir, name, flags, Mode::empty());
     }
-    openat(dir, name, flags, Mode::empty())
+    let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV);
+    match openat2(dir, name, how) {
+        Err(Errno::EXDEV) => Err(Errno::EBUSY),
+        // Linux has `openat2` since version 5.6, and some container runtimes forbid the call.
+        Err(Errno::ENOSYS | Errno::EPERM) => enter_same_mount(dir, name),
+        entered => entered,
+    }
+}
+
+/// Opens a directory without `openat2`. Fails with `EBUSY` if the directory is a mount point. This
+/// check needs `/proc`; without it, the function opens mount points too.
+fn enter_same_mount(dir: BorrowedFd<'_>, name: &OsStr) -> nix::Result<OwnedFd> {
+    let entered = openat(dir, name, passage() | OFlag::O_NOFOLLOW, Mode::empty())?;
+    match mount_id(dir)? == mount_id(entered.as_fd())? {
+        true => Ok(entered),
+        false => Err(Errno::EBUSY),
+    }
+}
+
+/// Returns the ID of the mount that contains an open file, or `None` if `/proc` is not mounted.
+fn mount_id(file: BorrowedFd<'_>) -> nix::Result<Option<u64>> {
+    let info = match std::fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())) {
+        Ok(info) => info,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)),
+    };
+    Ok(info.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok()))
 }
 
 /// Fails if the run was cancelled.
@@ -261,6 +279,9 @@ mod tests {
             let mut root = Root::source(&dir).unwrap();
             assert!(root.is_mount(Path::new("d/bound")).unwrap());
             assert!(!root.is_mount(Path::new("d")).unwrap());
+            let parent = enter_same_mount(root.top.as_fd(), OsStr::new("d")).unwrap();
+            let bound = enter_same_mount(parent.as_fd(), OsStr::new("bound"));
+            assert_eq!(bound.unwrap_err(), Errno::EBUSY, "without openat2");
             for path in ["d", "d/bound"] {
                 let refused = root.remove_tree(Path::new(path), &CancellationToken::new());
                 let code = refused.unwrap_err().raw_os_error();
