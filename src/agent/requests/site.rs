@@ -474,15 +474,18 @@ impl SiteRequests {
 
     /// Removes export records. Fails if the exporting host's agent starts in the meantime.
     async fn remove(&self, parts: &StoredSite, rows: &[Row]) -> Result<(), Refusal> {
+        let online: BTreeMap<&str, i64> =
+            parts.presences.entries.iter().map(|one| (one.key.as_str(), one.revision)).collect();
         for of_host in rows.chunk_by(|a, b| a.from == b.from) {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            let there = exact(self.store.range(&presence).await?, &presence);
-            let guard = match there {
+            // Compare with the snapshot from which `rows` were selected. A fresh read would accept
+            // an agent that has started since then.
+            let guard = match online.get(presence.as_str()).copied() {
                 // The host is online. `purge` passes an online host only if that host is
                 // decommissioned. Other hosts ignore its exports, so removing them is safe.
-                Some((_, revision)) => Compare::Revision(presence, revision),
+                Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
             let record = |row: &Row| {
@@ -669,6 +672,22 @@ mod tests {
             let listed = row.fields.as_ref().map(|fields| fields["content"] == content);
             assert_eq!(listed, in_full.then_some(true));
         }
+    }
+
+    #[tokio::test]
+    async fn purge_spares_a_host_that_starts_after_the_listing() {
+        let (requests, web1) = (requests(), HostName::parse("web1").unwrap());
+        let export = WantedExport::plain("default", "file", "a", Fields::default());
+        publish(&requests, &web1, &[export]).await;
+        let Ok(parts) = requests.read(None, None).await else { panic!("the store is readable") };
+        let rows = listing::list(&parts, ListFilter::default()).rows;
+        assert_eq!(rows.len(), 1);
+        let then = vec![Op::Put { key: keys::presence(&web1), value: b"{}".to_vec(), lease: None }];
+        requests.store.txn(Txn { when: Vec::new(), then }).await.unwrap();
+        let removed = requests.remove(&parts, &rows).await;
+        assert!(matches!(removed, Err(Refusal::Refused(why)) if why.contains("started")));
+        let Ok(parts) = requests.read(None, None).await else { panic!("the store is readable") };
+        assert_eq!(parts.records.entries.len(), 1);
     }
 
     #[tokio::test]
