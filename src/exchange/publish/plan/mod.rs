@@ -97,7 +97,7 @@ pub struct PublishPlan {
     /// The number of exports that this host will have in the store.
     pub exports: usize,
     /// How many exports keep their stored version for now. A new version of such an export is
-    /// published only after a resource on this host has succeeded.
+    /// published only when its resource on this host starts to run.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
