@@ -1,5 +1,5 @@
-//! A valid program always compiles to the same graph, and the graph has no cycle. Invalid texts
-//! have their own fuzz target, `yaml`.
+//! Compiles each valid graph file several times. Checks that the result is the same graph each
+//! time, and that the graph has no cycle. Invalid files have their own fuzz target, `yaml`.
 
 #![no_main]
 

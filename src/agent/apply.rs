@@ -31,8 +31,8 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // The newest version of the graph file was rejected, and the agent went back to the
-            // previous version. Only that previous version has just compiled, so keep the error.
+            // This success is for an older version of the graph file, to which the agent has gone
+            // back. The newest version is still invalid, so do not clear its error.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -50,8 +50,8 @@ impl Agent {
         is_undecided && self.executor.running.generation == 0
     }
 
-    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active. The agent then
-    /// keeps updating the previous graph when other hosts change their exports.
+    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active, and its graph
+    /// still follows changes to the exports of other hosts.
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
@@ -113,9 +113,9 @@ impl Agent {
         // The engine must not converge while it expects further changes of the graph.
         self.report_completeness().await;
         if !is_amended {
-            // An export can be delayed until its resource starts to run. Forget the delayed exports
-            // of the old graph. Otherwise, a run in the new graph would publish an old export, even
-            // if that export has a plain-text field that should now be encrypted.
+            // Some exports of the old graph may still be waiting for their resource to run. Forget
+            // them, or a run in the new graph would publish an outdated export. That could leak a
+            // secret: the old export may have a field in plain text that the new graph encrypts.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -189,9 +189,9 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // `compile` subscribes to exports before it knows whether the file is valid. A rejected
-        // file must not change the subscriptions. So if the collect rules differ, check the file
-        // first.
+        // A rejected file must not change which exports this host subscribes to. But `compile`
+        // subscribes before it knows whether the file is valid. So if the new file changes the
+        // collect rules, validate the file first.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -215,9 +215,9 @@ impl Agent {
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // The planner recognizes its `Program` by address. `revert` may have parsed the old
-                // text again, which gives an equal `Program` at a new address. Pass on that
-                // address.
+                // The planner recognizes its `Program` by comparing pointers. `revert` may have
+                // parsed the old text again, into an equal `Program` in a new allocation. So give
+                // the planner the new pointer.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -354,9 +354,11 @@ impl Agent {
         KnownExports { now, once: read && settled }
     }
 
-    /// Checks whether the graph is complete, and stores the result. A complete graph includes every
-    /// export that matches a collect rule. Resources with `purge` wait until then. Returns true if
-    /// the graph has just become complete.
+    /// Checks whether the graph is complete, and stores the result. Returns true if the graph has
+    /// just become complete.
+    ///
+    /// The graph is complete when it includes every export that matches a collect rule. Resources
+    /// with `purge` wait for a complete graph.
     fn completes(&mut self, view: &ExportsView, withheld: bool) -> bool {
         let program = self.graph_file.program();
         let completeness = &mut self.desired.completeness;
@@ -376,9 +378,9 @@ impl Agent {
         lacked && whole
     }
 
-    /// Runs the resources with `purge` once the graph includes every collected export. The
-    /// parameter `just_now` is true if the graph has just reached that state, as
-    /// [`Self::completes`] reports. Call this only after the engine has received the graph.
+    /// Triggers the resources that use `purge`, if the graph has just become complete. Pass the
+    /// result of [`Self::completes`] as `just_now`. Call this only after the engine has received
+    /// the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

@@ -217,8 +217,9 @@ impl Agent {
         }
     }
 
-    /// Publishes the exports of the resources that have just started to run. These exports were
-    /// delayed until then, because a start shows that the resource's dependencies have succeeded.
+    /// Publishes the exports of the resources that have just started to run. Such an export must
+    /// not be published before the resource's dependencies have succeeded. The engine starts the
+    /// resource only after they have.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

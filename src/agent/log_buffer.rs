@@ -1,6 +1,8 @@
-//! Buffers log lines while a thread polls the agent's event loop, and then writes them with one
-//! system call. Otherwise, ten thousand changed files would cause ten thousand system calls. At all
-//! other times, a thread writes its lines directly.
+//! Saves system calls by writing log lines in batches. Without batches, ten thousand changed files
+//! would cause ten thousand writes.
+//!
+//! A thread buffers its lines only while it polls the agent's event loop. Outside of such a poll,
+//! each line is written directly.
 
 use std::cell::RefCell;
 use std::io::{self, Write};

@@ -44,9 +44,9 @@ pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long an idle thread of Tokio's blocking pool lives. An idle thread has to wake up once in
-/// order to exit. With a short lifetime, all these threads are gone soon after convergence, and
-/// cause no later wake-ups.
+/// How long an idle thread of Tokio's blocking pool lives. The time is short, so that these threads
+/// exit soon after convergence. Each exit needs a wake-up, and a converged agent should not be
+/// woken later.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -154,8 +154,10 @@ impl Membership {
     }
 
     /// Returns this agent's claim to its host name. The claim allows the agent to replace an
-    /// earlier agent's exports. A temporary agent (`--tmp-prefix`) gets no claim. The host's real
-    /// agent might just be restarting, and its exports must not be replaced.
+    /// earlier agent's exports.
+    ///
+    /// A temporary agent (`--tmp-prefix`) gets no claim. Otherwise, it could replace the exports of
+    /// the host's real agent while that agent restarts.
     fn name_claim(&self, settings: &Settings) -> watch::Receiver<Option<NameClaim>> {
         match self {
             Membership::Cluster(handle) if !settings.tmp_prefix => handle.name_claim.clone(),
@@ -172,8 +174,7 @@ impl Membership {
     }
 }
 
-/// Opens the agent's socket. Also starts the task that keeps the etcd permissions of hosts up to
-/// date, which shares its `SiteRequests` with the socket.
+/// Opens the agent's socket, and starts the task that updates the etcd permissions of hosts.
 ///
 /// Returns the socket, and a receiver that shows whether each host has converged. The receiver's
 /// value is updated when a client requests the status.

@@ -260,8 +260,9 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
 
 /// Applies the collect rules of a graph file to these exports.
 ///
-/// The parameter `proved` is the store revision at which etcd authentication was enabled. It tells
-/// the rules which exports are authenticated: for each later write, etcd has verified the host.
+/// The parameter `proved` is the store revision at which etcd authentication was enabled. An export
+/// that was written after this revision counts as authenticated, because etcd has verified its
+/// writer.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

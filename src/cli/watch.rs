@@ -154,9 +154,9 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the lines of `text` that the previous status did not have. Elapsed times change
-/// constantly and must not make a line new. So the function compares the lines of `keys`, which is
-/// the same text without those times.
+/// Returns the lines of `text` that the previous status did not have. A line must not count as new
+/// merely because an elapsed time in it has changed. So the function compares the lines of `keys`,
+/// which is the same text without those times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

@@ -143,8 +143,8 @@ pub enum StartError {
         port: u16,
         /// The address.
         address: String,
-        /// The words that name the port's owner in the message, such as ` by etcd (pid 401)`. Empty
-        /// if the process is not visible.
+        /// The part of the message that identifies the process on the port, such as
+        /// ` by etcd (pid 401)`. Empty if the process is not visible.
         by: String,
         /// The flag that sets the port.
         flag: &'static str,

@@ -7,14 +7,14 @@
 
 use std::time::Duration;
 
-/// The time limit for [`Command::Look`]. [`Command::Prepare`] gets the same time again.
+/// The time limit for each of [`Command::Look`] and [`Command::Prepare`].
 const LOOK: Duration = Duration::from_secs(3);
 /// The time limit for each of [`Command::Cease`], [`Command::Note`] and [`Command::Revoke`].
 const NOTE: Duration = Duration::from_secs(1);
 /// The time limit for moving the leadership. The move usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// The time limit for writing the request to leave. The controller then gets the same time again to
-/// remove the member.
+/// The time limit for each of two steps: writing the request to leave, and waiting for the
+/// controller to remove the member.
 const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.
@@ -431,8 +431,8 @@ mod tests {
             let want = [vec![Look], before, STAYS.to_vec()].concat();
             assert_eq!(way(Mode::Leave, VOTER, &events).0, want, "{what}");
         }
-        // Here etcd exits before the member is removed. So the agent must not send SIGTERM later,
-        // or wait for another exit.
+        // In this case, etcd exits before the member is removed. No process is left to stop, so the
+        // agent must finish without sending SIGTERM and without waiting for etcd.
         let killed = [SEEN, Done, Done, ENDED, Failed, Done, Done, Done, Done];
         let said = way(Mode::Leave, VOTER, &killed).0;
         assert!(!said.contains(&Command::Archive) && !said.contains(&Command::Term), "{said:?}");

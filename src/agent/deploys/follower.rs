@@ -81,9 +81,10 @@ impl Follower {
         };
         while !self.events.is_closed() {
             tokio::select! {
-                // Check first whether the agent has switched to another deploy. `state.trial` may
-                // still be testing whether the old deploy has broken the connection to the cluster.
-                // That result must not count for the new deploy.
+                // Handle a switch to another deploy before anything else. The future in
+                // `state.trial` tests whether the host still reaches the cluster under the old
+                // deploy. If that future were handled first, its result would count for the new
+                // deploy.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.accepts = true,
@@ -109,8 +110,9 @@ impl Follower {
         }
     }
 
-    /// Reports a rollback to the agent's event loop. If the rollback makes this host switch to an
-    /// older deploy, that deploy is sent first.
+    /// Reports a rollback to the agent's event loop. A rollback can make this host switch to an
+    /// older deploy. In that case, the report waits until the older deploy has been loaded and sent
+    /// to the event loop.
     async fn report_rollback(&self, state: &mut FollowerState) {
         let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
         if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
@@ -176,9 +178,10 @@ impl Follower {
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // A failed trial makes the host go back to the saved deploy. So run a trial only if a saved
-        // deploy exists and is older than the new one. Suppose an operator rolls back from the
-        // saved deploy 5 to deploy 4. A failed trial of deploy 4 would undo that rollback.
+        // If the new deploy fails its trial, the host returns to the saved deploy. That makes sense
+        // only if a saved deploy exists and is the older of the two. Otherwise, skip the trial. For
+        // example, after an operator's rollback from deploy 5 to deploy 4, a failed trial would
+        // bring deploy 5 back.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -219,18 +222,18 @@ impl Follower {
              deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The agent now gets the previous deploy back. Normally it switches, and `graph_changed`
-        // drops the future below. But if the previous deploy no longer compiles, the agent keeps
-        // running the new deploy. The future then lets the new deploy pass its trial as soon as the
-        // store answers again.
+        // Prepare for the case that the previous deploy no longer compiles. The agent would then
+        // keep running the new deploy, which should be saved as soon as the store answers again. So
+        // wait for that answer in `state.trial`. If the agent does return to the previous deploy,
+        // `graph_changed` cancels the wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;
         self.send(state, previous).await;
     }
 
-    /// Sends the deploy from the state directory to the event loop, because the agent has no graph
-    /// yet.
+    /// Provides a fallback for an agent that has no graph yet. Loads the deploy that is saved in
+    /// the state directory, and sends it to the event loop.
     async fn fall_back(&self, state: &mut FollowerState) {
         state.fallback = None;
         let saved = state.running.clone().filter(|one| state.sent != Some(Some(one.clone())));

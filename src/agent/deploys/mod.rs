@@ -95,7 +95,7 @@ pub(super) struct DeployFollower {
     /// True until the agent knows which deploy to run. During this time, it runs no graph and
     /// withdraws no exports.
     pub(super) is_undecided: bool,
-    /// The ID of the newest deploy and the error, if this host has rejected that deploy.
+    /// If this host has rejected the newest deploy, holds that deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
     /// The ID of the newest rolled-back deploy. It is set once the agent has handled the rollback.
     pub(super) rolled_back: Option<u64>,
@@ -168,8 +168,8 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Lets the background task know whether all resources of the running deploy have run. After a
-    /// new deploy, the task waits for the resources, up to a time limit. Then it checks that the
+    /// Notifies the deploy task whether the agent has finished running its resources. After a new
+    /// deploy, the task waits for the resources, up to a time limit. Then the task checks that the
     /// host still reaches its cluster.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
@@ -177,9 +177,11 @@ impl DeployFollower {
         self.activity.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
     }
 
-    /// Records which deploy the agent is about to apply, and returns its graph file. An older
-    /// deploy can arrive as a fallback, so that the agent is not left without a graph. Returns
-    /// `None` for such a fallback if the agent already runs a deploy.
+    /// Records which deploy the agent is about to apply, and returns its graph file.
+    ///
+    /// While the agent has no graph, the background task may send a fallback: the deploy that is
+    /// saved in the state directory. If the agent already runs a deploy when the fallback arrives,
+    /// this method returns `None`.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,
@@ -204,9 +206,9 @@ impl DeployFollower {
                 self.rejected = rejected;
             }
             if self.is_undecided {
-                // The agent has no graph to run. The channel already holds `Nothing`, but sending
-                // it again wakes the background task. The task responds with the last deploy that
-                // was saved in the state directory.
+                // The agent has no graph to run, so ask the background task for the deploy that is
+                // saved in the state directory. This send does not change the channel's value. Its
+                // only purpose is to wake the task.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -77,8 +77,8 @@ impl Reader {
     }
 
     /// Parses this host's graph file from the deploy's data. The graph can refer to other files of
-    /// the deploy, such as the `source` of a file resource. Extracts these input files into the
-    /// state directory, and fails if they cannot be written.
+    /// the deploy, such as the `source` of a file resource. This method extracts those files into
+    /// the state directory, and fails if it cannot write them.
     pub(super) async fn load(
         &self,
         deploy: Option<RunningDeploy>,

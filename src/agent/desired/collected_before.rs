@@ -1,10 +1,11 @@
-//! Keeps a file in the state directory that says whether this host has ever collected exports of
-//! other hosts.
+//! Keeps `purge` from deleting collected files after the agent has lost track of them.
 //!
-//! `purge` removes every file in a directory that the graph does not name. Suppose the state
-//! directory is lost, or the agent restarts without `--collect`. The graph may then lack resources
-//! of other hosts, and `purge` would remove their files. To prevent this, `purge` notes which files
-//! exist when it first runs. It keeps those files until the host collects exports again.
+//! `purge` cleans a directory by removing every file that is not in the graph. But the graph may
+//! lack resources that this host collected earlier. This can happen if the state directory was
+//! lost, or if the agent restarts without `--collect`.
+//!
+//! To detect these cases, this module records in the state directory whether the host has collected
+//! exports. While the graph is in doubt, `purge` spares the files that existed at its first run.
 
 use std::path::Path;
 
@@ -45,18 +46,21 @@ impl CollectedBefore {
         lines.iter().filter(|(said, _)| *said).map(|(_, line)| format!("{line}\n")).collect()
     }
 
-    /// Whether `purge` can safely remove every file that the graph does not name. Returns false if
-    /// the graph may lack resources that this host collected earlier. The parameter `collects` says
-    /// whether the host has collect rules now.
+    /// Whether `purge` can safely remove every file that is not in the graph. That is unsafe if
+    /// resources that this host collected earlier could be missing from the graph. The parameter
+    /// `collects` says whether the host has collect rules now.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)
     }
 }
 
-/// Updates `before` from the resources in `collected`. It tracks two facts: whether the host has
-/// collected from another host, and whether it has collected with `--collect`. A change is also
-/// saved in the state directory, unless `noop` is set.
+/// Records that this host has collected the given resources. The parameter `before` is updated with
+/// two facts:
+/// - whether the host has ever collected from another host,
+/// - whether the host has ever collected while running with `--collect`.
+///
+/// Changes are also saved in the state directory, unless `noop` is set.
 pub(in crate::agent) async fn note(
     before: &mut CollectedBefore,
     collected: &[Collected],

@@ -1,5 +1,6 @@
-//! Tracks whether this host has read all exports that its collect rules could match. A directory
-//! with `purge` has to wait until then. So does a resource that combines many exports.
+//! Tracks whether this host has read all exports that its collect rules could match. Two kinds of
+//! resources need the complete set before they can run: a directory with `purge`, and a resource
+//! that combines many exports.
 
 use std::collections::BTreeSet;
 
@@ -46,9 +47,9 @@ impl Completeness {
         self.settles_at = Some(until).filter(|until| Instant::now() < *until);
     }
 
-    /// Whether this host has ever had a complete set of the exports that its rules could match.
-    /// Once true, the result stays true while another host is in the middle of updating its
-    /// exports.
+    /// Whether this host has read all exports that its current rules could match. The set is
+    /// briefly incomplete whenever another host is updating its exports. Such a gap is ignored if
+    /// the set has been complete before.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -23,8 +23,8 @@ pub(super) struct DesiredState {
     pub(super) planner: Planner,
     /// Messages that explain why the collect rules do not apply certain exports.
     pub(super) messages: Vec<String>,
-    /// The collected resources whose collect rule has a template that fails to render. They are not
-    /// applied.
+    /// Collected resources that are not applied, because a template in their collect rule failed to
+    /// render.
     pub(super) template_failures: Vec<String>,
     /// Collected resources that a restarted agent must remove if they are no longer exported. This
     /// is a copy of the list in the state directory.

@@ -14,8 +14,8 @@ use crate::store::Store;
 /// The file in the state directory that lists the pending removals.
 const FILE: &str = "removes.json";
 
-/// Reads which resources were collected with `gone: remove` before the restart. The agent must
-/// remove each of them that is no longer exported.
+/// Reads the list of resources that the previous agent process collected with `gone: remove`. If
+/// one of these resources is no longer exported, the agent must remove it.
 pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     let path = state_dir.join(FILE);
     if !store.leases_expire() {

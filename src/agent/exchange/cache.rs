@@ -27,8 +27,9 @@ use crate::state_file::{Survives, write_from_task};
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// Each write replaces the whole file, which is expensive. So the task then pauses this many times
-/// as long as the write took: 20 s after a write of 5 ms. [`PAUSE`] limits the result.
+/// The pause after a write of the file, as a multiple of the write's duration. For example, a 5 ms
+/// write leads to a 20 s pause. Writes are expensive, because each replaces the whole file.
+/// [`PAUSE`] limits the result.
 const PAUSE_FACTOR: u32 = 4000;
 
 #[derive(Serialize, Deserialize)]

@@ -48,8 +48,8 @@ pub(super) struct OwnRecords {
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The topics (channel and kind) that have a watch on this host's exports, each with the newest
-    /// revision that its watch has seen.
+    /// The follower watches this host's stored exports with one watch for each topic (channel and
+    /// kind). This map holds the newest revision that each watch has seen.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether the stored exports of this host agree with the checksums in its publisher record.
     pub(super) whole: bool,
@@ -57,8 +57,8 @@ pub(super) struct OwnRecords {
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// Some exports stay published for a set time after this host goes offline. This maps each such
-    /// time, in seconds, to the lease that those exports share.
+    /// The lease for each export lifetime, keyed by the lifetime in seconds. The lifetime says how
+    /// long an export stays published after this host goes offline.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
@@ -84,9 +84,11 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// The newest store version that the follower knew when it began to read this prefix. If the
-    /// read returns an older version, the store may have been replaced. `Follower::known` cannot
-    /// serve for this check: a parallel read may start later, finish first, and advance that field.
+    /// A copy of `Follower::known`, taken when the read of this prefix began. If the read returns
+    /// an older version than this, the store may have been replaced.
+    ///
+    /// The copy is needed because reads run in parallel. A faster read could advance
+    /// `Follower::known`, and this read would then look too old.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -130,7 +132,7 @@ pub(super) struct Follower {
     interest: Option<Interest>,
     /// Whether all prefixes that the collect rules need have been read at least once.
     started: bool,
-    /// The store's identity and revision when the view was last live.
+    /// The store's identity and revision at the last time when the follower was in sync with it.
     known: Option<StoreVersion>,
     /// Why the store is not trusted now.
     doubt: Option<String>,
@@ -311,8 +313,8 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // `OwnRecords::current` says whether the store answers. Any message can change that, even a
-        // message about other hosts. So remember the old state, to detect a change below.
+        // Remember whether the store was reachable, to detect a change below. Such a change affects
+        // `OwnRecords::current`, even if the message is about other hosts.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -474,9 +476,9 @@ impl Follower {
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
-            // If the store seems replaced or rolled back, its exports are ignored. Then keep the
-            // old list of fully read topics too. A topic that was added now would appear to be
-            // fully read and to have no exports.
+            // While the store appears to be replaced or rolled back, the view keeps its old
+            // exports. So the view must also keep its old list of fully read topics. Otherwise, a
+            // new topic would be listed without its exports, and would look empty.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

@@ -123,9 +123,9 @@ impl Exchange {
         });
     }
 
-    /// Publishes the exports in `own`. An export can be tied to a local resource, and is then
-    /// published only once that resource has started to run. The callback `had_its_turn` says
-    /// whether a resource has already started. Report later starts with [`Exchange::turns_came`].
+    /// Publishes the exports in `own`. An export that is tied to a local resource is delayed until
+    /// that resource starts to run. The callback `had_its_turn` says whether a resource has already
+    /// started. Report later starts with [`Exchange::turns_came`].
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,
@@ -155,14 +155,13 @@ impl Exchange {
         self.awaited.len()
     }
 
-    /// Forgets which exports are delayed until a local resource starts to run.
-    /// [`Exchange::turns_came`] then no longer publishes them. Call this before the list of exports
-    /// is replaced.
+    /// Forgets the delayed exports, so that [`Exchange::turns_came`] does not publish them when
+    /// their resources start to run. Call this before the list of exports is replaced.
     pub(in crate::agent) fn forget_awaited(&mut self) {
         self.awaited.clear();
     }
 
-    /// Takes the resources that have just started to run, and publishes their delayed exports.
+    /// Publishes the delayed exports of the resources in `ids`, which have just started to run.
     pub(in crate::agent) fn turns_came(&mut self, ids: &[ResourceId]) {
         let ready: Vec<usize> = ids.iter().filter_map(|id| self.awaited.remove(id)).collect();
         if ready.is_empty() {
@@ -203,7 +202,7 @@ impl Exchange {
     }
 
     /// Whether this host has read its own exports back from the store, so that they are in `view`.
-    /// Checks an export only if the host watches its channel and kind.
+    /// An export is required only if the host watches its channel and kind.
     pub(in crate::agent) fn hears_itself(&self, view: &ExportsView, program: &Program) -> bool {
         if self.noop {
             return true;

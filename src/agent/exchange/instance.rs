@@ -1,6 +1,8 @@
-//! A random ID that identifies the state directory to other hosts. The ID is part of the record
-//! that marks this host as online. A restarted agent recognizes its own record by the ID, and keeps
-//! the record. Standalone agents also have an ID.
+//! A random ID that identifies the state directory to other hosts. Every agent has one, even a
+//! standalone agent.
+//!
+//! The ID is part of the record that marks this host as online. A restarted agent recognizes its
+//! own record by the ID and keeps the record, so the host does not appear offline.
 
 use std::io;
 use std::path::Path;

@@ -25,9 +25,11 @@ pub(super) struct Leases {
 
 impl Leases {
     /// Keeps one lease alive for each TTL in `wanted`, given in seconds. All exports with the same
-    /// TTL share that lease. Reuses the leases in `there`, even those from before a restart, and
-    /// grants the missing ones. Deletes the key of every other lease. Returns the time of the next
-    /// refresh.
+    /// TTL share that lease. Returns the time of the next refresh.
+    ///
+    /// Each lease is recorded under a key in the store, and the parameter `there` lists the
+    /// recorded leases. They are reused, even after a restart, and missing leases are granted. If a
+    /// TTL is no longer wanted, its key is deleted.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

@@ -120,17 +120,16 @@ pub struct PublishView {
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
     pub messages: Vec<String>,
-    /// Whether the last attempt to publish failed with an error that may be temporary, and will be
-    /// repeated.
+    /// Whether the publisher is going to retry, because its last attempt failed with an error that
+    /// may be temporary.
     pub retrying: bool,
 }
 
 impl PublishView {
-    /// How many exports need no action now, because they are published or deliberately delayed.
-    /// `awaited` is the number of exports that are delayed until a local resource starts.
+    /// How many exports need no action now, because they are published or deliberately delayed. The
+    /// parameter `awaited` is the number of exports that wait for a local resource to start.
     ///
-    /// A delayed export can have an older version in the store. It is then part of both `exports`
-    /// and `awaited`, so `stays` is subtracted.
+    /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {
         (self.exports + awaited).saturating_sub(self.stays)
     }
@@ -170,16 +169,17 @@ pub struct ExchangeTasks {
 /// Starts the exchange tasks. They publish the exports of `host` to `store`, and they watch the
 /// exports of all hosts. With `noop`, nothing is written.
 ///
-/// `state_dir` holds the cached exports and the agent's ID. The ID is also in the presence record,
-/// which marks the host as online and outlives the agent by up to 60 s. An agent that restarts in
-/// time finds its own ID there and keeps the record. So the host never appears offline.
+/// `state_dir` holds the cached exports and the agent's ID. The same ID is in the presence record,
+/// which marks the host as online and outlives the agent by up to 60 s. If the agent restarts
+/// before the record expires, it recognizes the ID and keeps the record. So the host never appears
+/// offline.
 ///
 /// The channel `granted` delivers host labels, the policy, and the revision at which etcd
-/// authentication was enabled. Before that revision, any client could have written this host's
-/// records. So the publisher writes older records again.
+/// authentication was enabled. A record from before that revision could have been forged by any
+/// client. So the tasks rewrite each such record of this host.
 ///
-/// `name_claim` is set while the cluster reserves the host name for this agent. The publisher may
-/// then replace the presence record of an earlier agent with the same name.
+/// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
+/// replace the presence record of an earlier agent with the same name.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,

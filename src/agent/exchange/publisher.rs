@@ -93,11 +93,11 @@ struct PublisherState {
     /// The last time at which the publisher wrote exports, or could not write them because the
     /// encryption keys were not known yet.
     exported_at: Option<Instant>,
-    /// How many connections to the store had been lost when the convergence record was last
-    /// checked. If `OwnRecords::losses` is higher now, the record must be checked again.
+    /// The value of `OwnRecords::losses` at the last call of `check_convergence`. A higher value
+    /// means that the connection was lost again, and the store may have been restored meanwhile.
     losses: u64,
-    /// The time since which a new convergence record has been waiting to be written. The next field
-    /// is the time since which the host has been busy.
+    /// When the current wait to write a new convergence record began. The next field says when the
+    /// host became busy.
     pending_since: Option<Instant>,
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
@@ -227,8 +227,9 @@ impl Publisher {
             self.report((0, 0), vec![format!("{text}; nothing is published; {undo}")]);
             return Ok(next);
         }
-        // The exports to publish are compared with those in the store. So wait until this host
-        // watches its stored exports for every channel and kind that it is about to publish.
+        // To decide what to write, the publisher needs to know what this host has already stored.
+        // The follower reads that separately for each channel and kind. Wait until the follower
+        // covers all wanted exports.
         let known = |export: &WantedExport| own.slots.contains_key(&export.slot());
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
@@ -274,9 +275,10 @@ impl Publisher {
     }
 
     /// Takes over the presence record (the key that marks this host as online) from an earlier
-    /// agent with the same host name. Exports are written only on condition that this key is
-    /// unchanged, so the earlier agent can no longer write any. A later call of `step` replaces its
-    /// exports.
+    /// agent with the same host name.
+    ///
+    /// This locks the earlier agent out: each of its writes requires that the key is unchanged. The
+    /// exports that it has left are replaced in a later call of `step`.
     async fn inherit(
         &self,
         state: &mut PublisherState,
@@ -389,8 +391,8 @@ impl Publisher {
                     // Delay the "busy" record after a new deploy. Most deploys finish within the
                     // delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // The exports are unchanged, so the cause is local and other hosts are not
-                    // affected. Report immediately that this host is busy.
+                    // The exports are unchanged, so a local event has made this host busy, and
+                    // other hosts are not affected. Write the "busy" record immediately.
                     Some(_) if before.exports == record.exports => now,
                     // A changed export can make all hosts busy at once, and most of them converge
                     // again quickly. The delay avoids a burst of short-lived "busy" records.
@@ -444,8 +446,7 @@ impl Publisher {
     }
 
     /// Writes this host's exports, and marks the host as online in the last of those transactions.
-    /// If the host came online first, other hosts could apply its outdated exports from before the
-    /// restart.
+    /// In the opposite order, other hosts could apply the outdated exports from before the restart.
     async fn claim(
         &self,
         state: &mut PublisherState,
@@ -472,9 +473,9 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // `standing` detects a second agent with a copy of this state directory: that agent writes
-        // exports after the revision `exports_written`. Start from the current revision, because
-        // everything up to here was written by earlier agents that have stopped.
+        // Set the baseline for detecting a second agent that runs with a copy of this state
+        // directory. If another process writes this host's exports after this revision, `standing`
+        // reports a copy. Writes up to this revision came from earlier agents that have stopped.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -578,9 +579,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // `garbage` holds the transactions that delete unused data, and they run last. Skip them if
-        // `presence` was given. They would fail, because `guard` checks that the presence key is
-        // unchanged, and the transaction before them writes that key.
+        // Unused data is normally deleted last, by the transactions in `garbage`. Skip that cleanup
+        // if this commit writes the presence key. Every transaction requires that the key is
+        // unchanged (see `guard`), so the cleanup would fail after that write.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());
@@ -604,9 +605,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Reports the state of this host's exports to the agent. `exports` is their number in the
-    /// store. `stays` counts those that are still an older version, because the exported resource
-    /// has not started to run on this host yet.
+    /// Reports the state of this host's exports to the agent. The two numbers become
+    /// [`PublishView::exports`] and [`PublishView::stays`].
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
         self.update_view(PublishView { exports, stays, messages, retrying: false });
     }

@@ -155,8 +155,9 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     let mut granted = requests.granted.clone();
     granted.mark_changed();
     tokio::spawn(async move {
-        // Watching the list of hosts is costly: each new host causes an event on every watching
-        // agent. Without authentication there are no permissions to update, so skip the watch then.
+        // etcd permissions matter only if authentication is enabled, so watch the list of hosts
+        // only in that case. The watch is costly: each new host causes an event on every watching
+        // agent.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {

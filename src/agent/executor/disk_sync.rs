@@ -41,11 +41,11 @@ struct Unsynced {
 }
 
 impl Unsynced {
-    /// Records the end of a run, and marks the resource's directory as needing a sync. A failed run
-    /// counts too, because it may have written data.
+    /// Marks a resource's directory as needing a sync if the finished run may have written data.
+    /// That includes a failed run.
     ///
-    /// A run that changed nothing counts only before the first sync. At that point, the previous
-    /// agent may have left unsynced data in the directory.
+    /// Until the first sync begins, even a run without changes marks the directory. The reason is
+    /// that the previous agent process may have left unsynced data there.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
@@ -69,8 +69,8 @@ impl Unsynced {
         Some(std::mem::take(&mut self.folders))
     }
 
-    /// Records the result of a sync. A failure is permanent. The kernel reports a write error only
-    /// once, so the next sync would succeed even though data was lost.
+    /// Records the result of a sync. A failure is treated as permanent, because the kernel reports
+    /// a write error only once. The next sync would succeed even though data was lost.
     fn ended(&mut self, synced: Synced) {
         self.busy = false;
         self.failure = synced.err();

@@ -12,14 +12,15 @@ use tokio::time::{Duration, Instant};
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
-/// Suppose a resource changes something, and has to run again within this time. Another program has
-/// then probably undone the change. Many such runs in a row cause a delay.
+/// A run counts as "in quick succession" if it starts within this time after the resource's last
+/// change. Another program has then probably undone that change. After many such runs in a row, the
+/// agent delays the resource's next runs.
 const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// number is high, so that a person who deletes a file repeatedly still gets immediate repairs.
 const FREE: u32 = 200;
-/// The base of the delay. Each run beyond [`FREE`] doubles it, so the first delayed run waits 200
-/// ms.
+/// The base of the delay between runs. The first [`FREE`] runs in quick succession have no delay.
+/// The next run waits twice this value, and each further run doubles the delay again.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
@@ -49,9 +50,9 @@ struct RecentChanges {
 impl RecentChanges {
     /// How long the resource must stay idle before its counter `soon` is reset.
     ///
-    /// The time is longer if the last run undid somebody else's change. That change may come from
-    /// another agent, which delays its own runs too. A pause then does not mean that the two agents
-    /// have stopped undoing each other's work.
+    /// The time is longer if the last run undid somebody else's change. The other party may be an
+    /// agent that also delays its runs. With a shorter time, that delay would look like the end of
+    /// the conflict.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -64,7 +65,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or it changed something and does not count as `Repaired`.
+    /// The run failed, or it made a change that does not suggest a conflict. An example is a change
+    /// that a refresh has caused.
     Busy,
 }
 
@@ -88,9 +90,9 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A run without changes does not prove that the resource is stable. Each repair
-            // triggers the resource's own watch, and so causes such a run. Only undo the count for
-            // this run, and keep the entry.
+            // A run without changes does not prove that the conflict is over. Each repair triggers
+            // the resource's own watch, and so causes such a run. So act as if this run had not
+            // happened: subtract the 1 that `delay` added for it.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

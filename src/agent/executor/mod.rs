@@ -248,8 +248,8 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Takes the IDs of the resources that are being removed. Each ID appears in
-    /// [`ExecutorNews::removed`] once its removal has succeeded.
+    /// Sets which removals to report. Each of these IDs appears in [`ExecutorNews::removed`] once
+    /// the removal of that resource has succeeded.
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -356,7 +356,7 @@ impl Executor {
         }
         if Watches::is_source(touched.id) {
             self.watches.take_source_event(touched.id, touched.error, Instant::now());
-            // Update the watches on symlink targets first, and only then have the graph file read.
+            // Update the watches on symlink targets before asking the agent to read the graph file.
             // In this order, no change is missed.
             self.watches.follow_links().await;
             self.news.is_graph_file_touched = true;
@@ -373,9 +373,11 @@ impl Executor {
         }
     }
 
-    /// Handles the event that another program is writing a file, or has truncated it. If the
-    /// watching resource manages the file's content, the engine is notified now. A resource that
-    /// only reads the file waits until the writer has finished.
+    /// Handles a write to a file that another program still has open. A truncation counts as a
+    /// write.
+    ///
+    /// If a resource manages the file's content, the engine is notified now. A resource that only
+    /// reads the file waits until the writer has finished.
     async fn written(&mut self, watch: u64) {
         const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
         let Some(vertex) = self.watches.managing(watch).cloned() else { return };
@@ -415,8 +417,8 @@ impl Executor {
         }
     }
 
-    /// Sets the watches of these vertices in batches. No run starts until all watches are set. This
-    /// order was chosen for its lower memory use: it saves 9 MiB with ten thousand files.
+    /// Sets the watches of these vertices in batches. No run starts until all watches are set.
+    /// Starting runs earlier would need more memory: 9 MiB more with ten thousand files.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -485,7 +487,7 @@ impl Executor {
     /// these values are invalid, returns an event that reports the run as failed.
     ///
     /// The values can also change what the resource watches, and the watch is then replaced. If the
-    /// old or the new watch has an error, returns an event with the state of the new watch.
+    /// new watch has an error or clears an earlier error, returns an event with its state.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
@@ -506,8 +508,8 @@ impl Executor {
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
             // Notify the engine only if the old or the new watch has an error. A change may have
-            // been missed between the two watches, but that needs no event. The run that starts
-            // below will see the change.
+            // gone unnoticed while the watch was being replaced, but that needs no event. The run
+            // that starts below will see the change.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }

@@ -26,9 +26,11 @@ const STEP_VERBS: [&str; 11] = [
     "written",
 ];
 
-/// Builds the log text for a run that skipped its change, for example because of `--noop`. The
-/// parameter `what` usually lists steps: `content written` becomes `content would be written`. It
-/// can also explain why the resource cannot be checked yet, and is then kept as it is.
+/// Builds the log text for a run that skipped its change, for example because of `--noop`.
+///
+/// If `what` is a list of steps, each step is reworded: `content written` becomes
+/// `content would be written`. Other text only gets a prefix. An example is the reason why the
+/// resource cannot be checked yet.
 fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {
@@ -86,8 +88,8 @@ impl Executor {
     }
 
     /// Returns a hint for the user about who keeps changing the file or key that this resource
-    /// manages. Returns `None` if the resource has changing input, such as values from `recv` or a
-    /// `source` file. That input alone could explain the repeated changes.
+    /// manages. Returns `None` if the resource gets its content from elsewhere, such as `recv` or a
+    /// `source` file. Updates of that content could explain the repeated changes.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)

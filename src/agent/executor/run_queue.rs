@@ -99,9 +99,10 @@ impl Executor {
     }
 }
 
-/// The result of a run that was cancelled in the queue, and whether to log that result. Time in the
-/// queue counts towards the timeout, so such a run can time out. A timeout is logged. Nothing is
-/// logged if the agent is stopping or the resource left the graph.
+/// The result of a run that never left the queue, and whether to log that result. There are two
+/// cases:
+/// - The run timed out, since time in the queue counts towards the timeout. This is logged.
+/// - The agent is stopping, or the resource left the graph. This is not logged.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {
     match late {
         Some(limit) => (Err(engine::timeout_message(limit)), true),

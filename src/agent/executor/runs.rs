@@ -83,8 +83,8 @@ impl Runs {
     /// Starts a run. The cancellation token in `context` is replaced by one that [`Runs::cancel`]
     /// triggers.
     ///
-    /// A resource that keeps changing in quick succession starts after a delay. The delay counts
-    /// towards `timeout`, so it is capped at a quarter of that time.
+    /// If the resource keeps making changes in quick succession, the run is delayed. The delay
+    /// counts towards `timeout`, and may use at most a quarter of the timeout.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,
@@ -232,9 +232,9 @@ fn finish(
     RunEnd { vertex, run, resource, result, sent, withheld, refreshed, took, span }
 }
 
-/// Creates the tracing span of a run. A log filter disables spans below its level, and their fields
-/// are then missing from log lines. So this span has the level ERROR, which passes every level
-/// filter. The plain-text log recognizes the span by `RUN_TARGET` and hides it.
+/// Creates the tracing span that adds the resource and the run ID to a run's log lines. The span
+/// has the level ERROR, so that these fields are present at every log level. The plain-text log
+/// recognizes the span by `RUN_TARGET` and hides it.
 fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     tracing::error_span!(
         target: crate::agent::RUN_TARGET,

@@ -153,8 +153,9 @@ impl GraphFile {
         self.read.begin(move || read::load_again(&path, rules.as_deref(), &before));
     }
 
-    /// If the graph file is being read, schedules another attempt for all failed resources after
-    /// the reading ends. Otherwise, does nothing and returns false.
+    /// Postpones the retry of failed resources until the graph file has been read. SIGHUP requests
+    /// both the read and the retry. Returns false if no read is in progress, and the caller must
+    /// then start the retry itself.
     pub(super) fn revives_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive
@@ -241,7 +242,7 @@ impl GraphFile {
         }
     }
 
-    /// Forgets a rejected deploy. If the agent is trying that deploy again, the result is
+    /// Forgets a rejected deploy. If a retry of that deploy is in progress, the retry's result is
     /// discarded.
     pub(super) fn forget_rejected(&mut self) {
         (self.candidate, self.refused_with) = (None, None);

@@ -33,8 +33,8 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// How many bytes a listing may add for large exports, whose fields are stored under separate keys.
-/// The whole answer must stay below the 64 MiB that a client reads.
+/// The maximum total size of the large exports in a listing. The fields of a large export are
+/// stored under separate keys. The whole answer must stay below the 64 MiB that a client reads.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -483,8 +483,9 @@ impl SiteRequests {
             // Compare with the snapshot from which `rows` were selected. A fresh read would accept
             // an agent that has started since then.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online. `purge` passes an online host only if that host is
-                // decommissioned. Other hosts ignore its exports, so removing them is safe.
+                // The host is online. `purge` selects the exports of an online host only if the
+                // host is decommissioned. Other hosts ignore those exports, so removing them is
+                // safe.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };

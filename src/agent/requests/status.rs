@@ -31,7 +31,8 @@ const READ: Duration = Duration::from_secs(3);
 /// Answers a request. Some topics need all exports in the store. For these, a separate task reads
 /// the exports and replies later.
 ///
-/// Returns true if the request has accepted a change, so that the caller must rebuild the graph.
+/// Returns true if the caller must rebuild the graph. This happens when an operator accepts a
+/// suspicious change in the exports of a collect rule.
 pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     let Request { topic, name, answer } = request;
     match topic {
@@ -78,9 +79,9 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Value {
-        // Call these methods first. They borrow the same `watch` channels as the code below, and
-        // each borrow takes a read lock. Taking that lock twice deadlocks if a writer starts to
-        // wait in between.
+        // Call these methods before borrowing the `watch` channels below, because the methods
+        // borrow the same channels. Each borrow holds a read lock. A nested borrow would deadlock
+        // if a writer started to wait between the two borrows.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();

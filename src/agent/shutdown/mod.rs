@@ -80,8 +80,9 @@ impl Shutdown {
         self.restart.as_ref()
     }
 
-    /// The exit code of the process. Signals that arrive after the agent's loop has ended still
-    /// advance the shutdown stage. So the caller passes the final stage.
+    /// The exit code of the process. A second signal changes the code, even after the agent's loop
+    /// has ended. So the caller must provide the latest shutdown stage, which reflects such
+    /// signals.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }

@@ -36,8 +36,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The minimum time for which a restarted command must run before its last error is cleared.
 /// Printing a line clears the error sooner.
 ///
-/// The command must also run for as long as the pause before its restart. That pause grows with
-/// repeated failures, so a command that always fails after a few seconds soon keeps its error.
+/// If the pause before the restart was longer than this, the length of that pause applies instead.
+/// Suppose a command always fails after three seconds. The pause grows with each failure and soon
+/// exceeds three seconds. From then on, the error stays visible.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a
@@ -185,8 +186,8 @@ impl Watcher {
         }
     }
 
-    /// Sends an event with the command's current error. If `happened` is true, the event also
-    /// triggers the resource that has this `watchcmd`.
+    /// Sends an event with the command's error, if there is one. The parameter `happened` says
+    /// whether the event should also trigger the resource that has this `watchcmd`.
     fn report(&mut self, happened: bool, error: Option<String>) {
         self.has_reported = true;
         self.error.clone_from(&error);

@@ -287,8 +287,9 @@ impl FileWatcher {
         self.pending.extend(retried);
     }
 
-    /// Removes all watches before the inotify file descriptor is closed. Closing it takes 8 to 16
-    /// ms if it still has watches, but only a tenth of that time right after their removal.
+    /// Removes all watches before the inotify file descriptor is closed. With watches left, the
+    /// `close` call takes 8 to 16 ms. Right after the watches are removed, the call is ten times
+    /// faster.
     async fn end(mut self) {
         for descriptor in self.descriptors.drain().map(|(_, one)| one) {
             // An error means that the directory and its watch are already gone.
@@ -351,8 +352,8 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Records a write to a file that is still open. This applies only to files that are watched
-    /// individually. For a watched directory, a write is reported only when the file is closed.
+    /// Notes that a watched file was modified and is still open. Only individually watched files
+    /// count here. For a watched directory, a write is reported only when the file is closed.
     /// Otherwise, a log file that stays open for days would keep causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
@@ -361,9 +362,9 @@ impl FileWatcher {
         }
     }
 
-    /// Detects the renames that the agent makes itself. A resource announces such a rename under
-    /// its watch ID, and then moves a temporary file into place. If `event` completes an announced
-    /// rename, returns that watch ID.
+    /// Detects the renames that the agent makes itself. Before a resource moves a temporary file
+    /// into place, it announces the file's name and its own watch ID. If `event` completes an
+    /// announced rename, returns that watch ID.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {
             self.moves.clear();

@@ -25,8 +25,9 @@ pub(super) enum WatchCommand {
         /// Also report changes to the content of entries, not only new and removed entries.
         content: bool,
         /// Whether to follow a symbolic link at the end of the path. This is true only for a path
-        /// that was passed to [`PathRegistry::add`], and for its ancestors. Links inside a tree are
-        /// not followed, since other users may create them.
+        /// that was passed to [`PathRegistry::add`], and for its ancestors. Links below a
+        /// recursively watched directory are not followed, since other users could have created
+        /// them.
         follow: bool,
     },
     /// Remove this watch. It may already be gone.
@@ -148,9 +149,9 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// For each directory name, how many paths in `dirs` end in that name. This allows a shortcut:
-    /// most inotify events name a plain file. If that name is not a key here, there is no need to
-    /// search `dirs` for it.
+    /// For each directory name, how many paths in `dirs` end in that name. This speeds up the usual
+    /// inotify event, which is about a plain file. If the file's name is missing from this map, the
+    /// search in `dirs` can be skipped.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.
@@ -171,8 +172,8 @@ impl PathRegistry {
     /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
     /// commands of [`PathRegistry::next_command`].
     ///
-    /// If `id` already has a path, [`PathRegistry::remove`] removes the old path first, and its
-    /// result is returned.
+    /// The path replaces any earlier path of `id`. If that frees a kernel watch, returns the IDs
+    /// that were waiting for one.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -200,7 +201,8 @@ impl PathRegistry {
     }
 
     /// Increments the reference count of this directory. If the count was zero, does the same for
-    /// the parent, and so on. Queues an inotify watch for each of these directories that has none.
+    /// the parent, and so on. Each of these directories gets an inotify watch queued, unless it
+    /// already has one.
     fn request(&mut self, path: &Path) {
         for path in path.ancestors() {
             let dir = match self.dirs.get_mut(path) {
@@ -247,9 +249,9 @@ impl PathRegistry {
         self.forget_unused(path)
     }
 
-    /// Calls `note` to register a watch ID for entries of this directory. The directory's inotify
-    /// mask may not include writes to files yet. In that case, queues the watch again to extend the
-    /// mask.
+    /// Calls `note` to register a watch ID for entries of this directory. Watching entries requires
+    /// an inotify mask that includes writes to files. If the existing watch has a narrower mask, an
+    /// update of that watch is queued.
     fn request_entry(&mut self, path: &Path, note: impl FnOnce(&mut Dir)) {
         let Some(dir) = self.dirs.get_mut(path) else { return };
         note(dir);
@@ -366,9 +368,11 @@ impl PathRegistry {
         ids
     }
 
-    /// The next command, or `None` if all is done. Watches are removed before any are added. When a
-    /// directory is already watched, the kernel returns its old descriptor for the new watch.
-    /// Removing that descriptor afterwards would delete the new watch.
+    /// The next command, or `None` if all is done.
+    ///
+    /// All removals come before the additions, because the opposite order could lose a watch.
+    /// Adding a watch for an already watched directory returns the existing descriptor. A pending
+    /// removal of that descriptor would then delete the watch that was just added.
     pub(super) fn next_command(&mut self) -> Option<WatchCommand> {
         if let Some(wd) = self.to_disarm.pop() {
             return Some(WatchCommand::Disarm(wd));
@@ -445,9 +449,9 @@ impl PathRegistry {
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // Suppose the path is `/a/b/f`, and `/a` is unreadable. Only changes to the direct
-                // entries of `/a` are missed. If `/a/b` has a watch, changes to `f` are still seen.
-                // So the `None` arm above clears the error.
+                // An unreadable directory matters only if no directory below it is watched. Suppose
+                // the path is `/a/b/f`, and `/a` is unreadable. A watch on `/a/b` still sees
+                // changes to `f`, so the `None` arm above clears the error.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -466,8 +470,8 @@ impl PathRegistry {
     }
 
     /// Handles an inotify event, and returns the IDs of the affected watches. The event may make
-    /// new kernel watches necessary. So the caller must run the commands of
-    /// [`PathRegistry::next_command`] before it passes the event on.
+    /// new kernel watches necessary. So before it reports these IDs, the caller must run each
+    /// command that [`PathRegistry::next_command`] returns.
     pub(super) fn event(
         &mut self,
         wd: Wd,
@@ -502,8 +506,8 @@ impl PathRegistry {
     }
 
     /// The fast path of [`PathRegistry::event`], for the usual event about a plain file. Returns
-    /// `None` if the event needs the slow path, for example because `name` could be a watched
-    /// directory. To save time, that test compares only names and not whole paths.
+    /// `None` if the event needs the slow path. One such case is that any watched directory has the
+    /// name `name`. Comparing whole paths would be more precise, but slower.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {

@@ -30,8 +30,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// example while a process writes to an unmanaged file in a watched directory.
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
-/// The longest gap between two reads that still count as "in a row" for [`IRRELEVANT_READS`]. Time
-/// spent in a deliberate pause does not count towards the gap.
+/// Two reads count as "in a row" for [`IRRELEVANT_READS`] if at most this time lies between them.
+/// Time spent in a deliberate pause is not counted.
 const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
@@ -39,8 +39,8 @@ pub(super) struct InotifyQueue {
     /// `None` after an error.
     queue: Option<Queue>,
     buffer: Vec<u8>,
-    /// How many reads in a row had no event for a watched path. The field `last` is the time of the
-    /// latest read.
+    /// The number of consecutive reads without an event for a watched path. The field `last` is the
+    /// time of the latest read.
     irrelevant: u32,
     last: Option<Instant>,
 }
@@ -208,8 +208,8 @@ mod tests {
             assert_eq!(took >= PAUSE_MIN, number >= IRRELEVANT_READS, "{number}: {took:?}");
             queue.note_relevance(false, Instant::now());
         }
-        // The loop above ended by starting another pause. So event 100 is still delayed, but the
-        // later ones are not.
+        // The last iteration above started another pause. So the first event of this loop is still
+        // delayed, but the later ones are not.
         for number in 100..103 {
             let took = event_delay(&mut queue, dir.path(), number).await;
             assert_eq!(took >= PAUSE_MIN, number == 100, "{number}: {took:?}");

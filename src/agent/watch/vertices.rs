@@ -257,14 +257,14 @@ impl Watches {
 
     /// Returns a handle that stops a vertex from triggering itself. Before the vertex renames a
     /// file into place, it notifies the file watcher through this handle. The rename then causes no
-    /// event for the vertex's first watched path, which is the path that it manages.
+    /// event for the path that the vertex manages. That is the first of the vertex's watched paths.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
     }
 
     /// Returns the vertex that owns this watch, but only if the vertex manages the watched path. A
-    /// vertex manages the first of its paths.
+    /// vertex can watch several paths, and manages only the first in its list.
     pub(crate) fn managing(&self, watch: u64) -> Option<&VertexId> {
         let vertex = self.paths.get(&watch)?;
         let first = self.vertex_watches.get(vertex)?.first;

@@ -198,9 +198,9 @@ pub(super) fn plan(
     text
 }
 
-/// Returns a command line that makes the agent in this state directory take its graph from deploys.
-/// The result is the agent's current command line, with the subcommand `empty` in place of
-/// `yaml FILE`. Join tokens are left out.
+/// Returns a command line for restarting an agent so that it takes its graph from deploys. The
+/// result is the current command line of the agent in `state_dir`, with the subcommand `empty` in
+/// place of `yaml FILE`. Join tokens are left out.
 pub(super) fn start_line(state_dir: &Path) -> Option<String> {
     use crate::agent::requests::socket::{Topic, ask};
     let status: Json = serde_json::from_str(&ask(state_dir, Topic::Status).ok()?).ok()?;

@@ -78,9 +78,9 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The returned `Site` is used to predict the state after the deploy. By then, each host will
-    // have written its exports again, and etcd will have verified the writer if authentication is
-    // on. So in that case, count every export after revision 0 as authenticated.
+    // The returned `Site` should predict the state after the deploy. If authentication is on, all
+    // exports will be authenticated by then, because each host will have written them again. So
+    // pretend that authentication has been on since revision 0.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -55,8 +55,8 @@ pub(super) async fn run(
         return Ok(new.apply(known).await?.answer(output));
     }
     let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
-    // The early steps are meant to test the deploy on a few hosts. A host without a graph file
-    // applies nothing and would test nothing, so leave it out.
+    // A deploy in steps goes to a few hosts first, as a test. A host without a graph file applies
+    // nothing and would test nothing, so leave it out.
     let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
     let online: Vec<HostName> = hosts.filter(is_reporting).collect();
     let begun = known.deploys.newest().map(|(_, record)| record);
@@ -98,8 +98,8 @@ struct Applied {
 }
 
 impl Applied {
-    /// Returns the exit code for the states of the hosts. The code reports a failure even for
-    /// healthy hosts if somebody has rolled the deploy back in the meantime.
+    /// Returns the command's exit code, based on the states of the hosts. If a host has converged
+    /// on an older deploy, somebody has rolled this deploy back. That counts as a failure too.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
@@ -236,8 +236,9 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // A selected host that has not converged has not tested the deploy, so the stage fails
-            // too. For example, the host may have gone offline before the stage began.
+            // The stage succeeds only if every selected host has converged, and so has tested the
+            // deploy. For example, a host that went offline before the stage began makes the stage
+            // fail.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });

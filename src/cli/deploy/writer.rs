@@ -244,8 +244,9 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
         let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
         !deploys.is_known(id) || old.contains(&id) || is_extra
     });
-    // A deploy has one key for its record and further keys for its data. List the record keys
-    // first, so that no host finds a record whose data is already deleted.
+    // A deploy has one key for its record and further keys for its data. The keys are deleted in
+    // the order of this list. Put the records first, so that no host finds a record without its
+    // data.
     Ok(old.iter().map(|id| deploy::key(*id)).chain(unused.map(|entry| entry.key)).collect())
 }
 

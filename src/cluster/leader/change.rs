@@ -33,8 +33,8 @@ pub enum TicketOutcome {
     Order,
 }
 
-/// Creates the ticket for an action: the record in the store that describes the membership change.
-/// Returns `None` if the action changes no member.
+/// Creates the record that describes an action's membership change in the store. This record is
+/// also called a ticket. Returns `None` if the action changes no member.
 pub fn ticket(
     action: &Action,
     seen: &Topology,
@@ -81,14 +81,15 @@ pub fn next(
         return None;
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
-    // `seq` must grow from one change to the next. Normally it is the store revision at which the
-    // controller read the cluster, say 100. The promotion already uses 100, so this change gets
-    // 101. The promotion raises the revision by at least two, so later changes get 102 or more.
+    // Each change needs a higher `seq` than the one before. Normally `seq` is the store revision at
+    // which the controller read the cluster. But `promotion` and `next` come from the same read, so
+    // add 1. No later change can get the same number: recording the start and the end of
+    // `promotion` takes two writes, and each write raises the revision.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 
-/// Decides whether an unfinished membership change is done, must be cancelled, or must be sent to
-/// etcd. `age` is the time since this controller first saw the change's record, `ticket`.
+/// Decides whether the unfinished membership change in `ticket` is done, must be cancelled, or must
+/// be sent to etcd. `age` is the time since this controller first saw the change.
 pub fn judge(
     seen: &Topology,
     ticket: &ChangeRecord,

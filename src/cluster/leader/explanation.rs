@@ -75,9 +75,11 @@ impl Explanation {
         Explanation { held, ..self }
     }
 
-    /// Returns `true` if no host is joining, that is, if all learners are ready. The controller
-    /// writes an explanation only when no change is due. So a ready learner that appears here is
-    /// meant to stay a learner for now.
+    /// Returns `true` if no host is in the middle of joining.
+    ///
+    /// A learner that is still catching up counts as joining, but a ready learner does not. If a
+    /// ready learner were due for promotion, the controller would have promoted it instead of
+    /// writing this explanation.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -135,9 +135,9 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     ))
 }
 
-/// Returns a note if the cluster has too few hosts to reach its desired size. Even sizes get no
-/// such note. The function counts hosts as the controller does: the voters, plus all hosts that
-/// could become voters.
+/// Returns a note if the cluster has too few hosts to reach its desired size. There is no note if
+/// the desired size is an even number. The function counts hosts as the controller does: the
+/// voters, plus all hosts that could become voters.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;

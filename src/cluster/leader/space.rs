@@ -18,9 +18,9 @@ const ROOM_PERCENT: u64 = 97;
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
-/// How soon a full store counts as "full again" after a cleanup. The first cleanup keeps some old
-/// revisions. If the store is full again within this time, a second cleanup removes them all. If it
-/// happens once more, an operator has to find out what fills the store.
+/// If the store fills up again within this time after a cleanup, the cleanup was not enough. The
+/// first cleanup keeps some old revisions, so the second one removes them all. If that is not
+/// enough either, an operator has to find out what fills the store.
 const CURED: Duration = Duration::from_secs(600);
 /// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
 /// cleanup must not be retried at once.
@@ -55,7 +55,7 @@ impl Usage {
     }
 }
 
-/// The facts about the cluster that the controller needs to decide how to free space in the store.
+/// The state of the cluster's storage. The controller uses these facts to plan how to free space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceUsage {
     /// The size limit of a member's data in bytes.
@@ -113,8 +113,8 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// The time of the previous cleanup and whether it removed all history (the fields `cured` and
-    /// `drained`). Saved before each cleanup, and restored if that cleanup fails.
+    /// A backup of the fields `cured` (the time of the last cleanup) and `drained`. The backup is
+    /// made before each cleanup, and restored if that cleanup fails.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,
@@ -136,8 +136,8 @@ impl SpaceHistory {
 
     /// Reports that a step of the last [`SpacePlan`] failed, and that the later ones were skipped.
     ///
-    /// The controller gives up on a store that is full again soon after two cleanups. A failed
-    /// cleanup does not count as one of these two.
+    /// The failed cleanup is forgotten. Otherwise, it would count as one of the two cleanups that
+    /// the controller tries before it gives up on a full store.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);
@@ -220,9 +220,8 @@ fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
     leader_last(sight).into_iter().find(wastes)
 }
 
-/// Returns the next step to defragment this member. A member does not answer during
-/// defragmentation. So the result is `None` if the cluster needs every reachable voter for its
-/// quorum.
+/// Returns the next step towards defragmenting this member. Returns `None` if the cluster cannot
+/// tolerate a failure, because a member stops answering during defragmentation.
 fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
     if sight.tolerance < 1 {
         return None;

@@ -115,9 +115,9 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
 /// Requests the removal of a member whose data are lost. The host's old nomination and its offer to
 /// run etcd are deleted, so that they are not used again.
 ///
-/// The write succeeds only for the agent that holds the host's [`NameClaim`]. A second agent with a
-/// copy of the state directory cannot claim the name while the first one runs. So the copy cannot
-/// get the original's member removed.
+/// The write succeeds only for the agent that holds the host's [`NameClaim`]. This protects a
+/// running member from a second agent that was started with a copy of the state directory. The
+/// second agent cannot claim the name while the first one runs.
 pub fn disk_lost(host: &str, wish: &LeaveRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
@@ -186,7 +186,8 @@ pub struct Closing {
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so delete the record of its failed attempts to join.
     pub absolved: bool,
-    /// The membership change that follows directly. It is stored as the new change in progress.
+    /// The next membership change, if the same transaction should start one. Its record replaces
+    /// the record of the change that has just ended.
     pub next: Option<ChangeRecord>,
 }
 
@@ -224,8 +225,9 @@ pub fn notes(members: &[(u64, MemberRecord)], fence: LeaderClaim) -> Option<Txn>
     (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })
 }
 
-/// Replaces the voters' client URLs, if their record is still at revision `seen`. Returns `None`
-/// for an empty list: storing it would leave hosts unable to find the cluster.
+/// Replaces the stored list of the voters' client URLs, if that list is still at revision `seen`.
+/// Returns `None` if the new list is empty: storing it would leave hosts unable to find the
+/// cluster.
 pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) -> Option<Txn> {
     let when = vec![fence.holds(), unchanged(keys::endpoints(), seen)];
     let then = vec![put(keys::endpoints(), keys::write(list), None)];

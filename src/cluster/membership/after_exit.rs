@@ -57,8 +57,8 @@ pub fn next(end: EtcdExit) -> AfterExit {
         // A joining member has no data to lose, and it blocks other hosts from joining. So if it
         // cannot start, the host gives up this member and asks to join again.
         //
-        // A version error normally needs an operator, but not during a join. A joining etcd also
-        // reports that error when it contacts a member that is merely down.
+        // A version error normally needs an operator. During a join, the error can be a false
+        // alarm: etcd reports it when another member is merely down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,

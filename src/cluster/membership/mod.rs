@@ -62,11 +62,11 @@ pub enum Event {
     /// No member answers yet. The event's message says which members were tried and why they
     /// failed. The current command continues.
     Silent,
-    /// A member rejects this host, or belongs to another cluster. The current command keeps
-    /// retrying.
+    /// A member has rejected this host, or that member belongs to another cluster. The current
+    /// command continues to retry.
     Barred,
     /// The key that reserves this host's name in the store has expired or was written again. The
-    /// host's offer to run etcd had the lease of the old key, and must be renewed.
+    /// host's offer to run etcd expires together with that key, so the offer must be written again.
     Claim,
     /// The current nomination of this host.
     Order(Option<Nomination>),
@@ -174,8 +174,8 @@ pub enum Command {
     /// Archive etcd's data, and delete the membership from `identity.json`. The string gives the
     /// reason and goes into the archive's name.
     Archive(&'static str),
-    /// Write a request to remove this host's old member to the store, and retry until the write
-    /// succeeds. The string is the reason for the removal.
+    /// Ask the controller to remove this host's old member. The request is written to the store,
+    /// with retries until the write succeeds. The string is the reason for the removal.
     GiveUp(&'static str),
 }
 

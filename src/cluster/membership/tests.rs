@@ -347,8 +347,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // Let the join fail a second time. The host must then wait 5 s, as after a single failure. The
-    // first failure is not counted, because the host went on with the same member.
+    // Let the join fail a second time. The host must then wait only 5 s, as after a single failure.
+    // The first failure does not count, because the host then restarted etcd and continued the same
+    // join.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());
@@ -577,8 +578,8 @@ impl Walk {
                 _ => {}
             }
         }
-        // The state machine is never stuck: some event is still due, unless it has stopped on
-        // purpose.
+        // The state machine must never get stuck. Unless the machine has stopped on purpose, it
+        // must be waiting for some event.
         let one = &self.one;
         let waits = one.in_hand().is_some() || one.until().is_some() || one.looks().is_some();
         assert!(waits || one.awaits_order() || self.killed || self.rests, "stuck: {one:?}");

@@ -41,7 +41,7 @@ pub fn change() -> String {
     format!("{PREFIX}change")
 }
 
-/// The key of the controller's report on why it currently leaves the membership as it is.
+/// The key under which the controller explains why it is making no membership change right now.
 pub fn decision() -> String {
     format!("{PREFIX}decision")
 }

@@ -41,8 +41,8 @@ pub enum Request {
         seconds: u64,
         /// How many hosts may use the token.
         uses: u16,
-        /// DNS names and IP addresses that several users of the token may have in their
-        /// certificates, for example behind NAT.
+        /// DNS names and IP addresses that the hosts with this token may share. For example, hosts
+        /// behind NAT can all have the same public address in their certificates.
         shared: Vec<String>,
     },
     /// A new token for a machine that deploys without an agent.

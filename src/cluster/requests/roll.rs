@@ -19,8 +19,8 @@ pub enum NextRestart {
     Done,
 }
 
-/// Returns each agent's start time. Call this before the rolling restart begins. A different start
-/// time later shows that the agent has restarted.
+/// Returns each agent's start time. Call this before the rolling restart begins. When an agent's
+/// start time changes, that agent has restarted.
 pub fn before(report: &Report) -> BTreeMap<String, u64> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
     hosts.filter_map(|one| Some((one.host.clone(), one.agent.as_ref()?.started))).collect()

@@ -22,8 +22,8 @@ pub(crate) fn point(step: &str) {
     }
 }
 
-/// Calls [`point`], so that a test can crash the controller during a membership change. The name
-/// that it passes joins `kind` and `done`, as in `add-opened`, `promote-made` or `remove-closed`.
+/// Calls [`point`], so that a test can crash the controller during a membership change. The point's
+/// name consists of `kind` and `done`, as in `add-opened`, `promote-made` or `remove-closed`.
 pub(super) fn change(kind: ChangeKind, done: &str) {
     if cfg!(debug_assertions) {
         let kind = match kind {

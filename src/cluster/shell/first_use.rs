@@ -1,5 +1,6 @@
-//! While a new cluster forms, lets only the agent's cluster tasks use the store. Other requests
-//! would slow down the members that are joining. The other tasks wait a few seconds at most.
+//! Delays most uses of the store while a new cluster forms, because requests would slow down the
+//! members that are joining. The delay lasts a few seconds at most. Tasks that manage the cluster
+//! are not delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +35,10 @@ pub(super) async fn run(agent: Arc<Context>) {
     std::future::pending().await
 }
 
-/// Waits until the controller reports that no host is joining. A host that can run etcd may be the
-/// next to join. Such a host accepts only a report that already takes it into account.
+/// Waits until the controller reports that no host is joining.
+///
+/// If this host can run etcd, the report must also list this host. Otherwise, the controller has
+/// not noticed this host yet, and may be about to add it.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

@@ -139,8 +139,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return Event::Failed };
     let voters: Vec<_> = members.iter().filter(|m| !m.learner).collect();
     let alone = voters.len() == 1 && voters.iter().any(|m| m.id == serving.member);
-    // The only voter can leave only if another host replaces it. Simulate the controller's
-    // decisions to find out whether that would happen.
+    // The last voter needs another host to replace it before it can leave. Simulate the
+    // controller's decisions to find out whether a replacement would come.
     if alone
         && let Some(seen) = leader::observation(agent).await
         && plan::lets_go(&seen, serving.member)
@@ -148,8 +148,8 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
         return Event::Heir;
     }
     let seen = agent.status.borrow().cluster.as_ref().is_some_and(|c| c.quorum);
-    // The cached status may be outdated: it can show no quorum although more voters have joined
-    // since. So ask the voters directly before concluding that there is no quorum.
+    // The cached status may be too old to include voters that have just joined. So if the status
+    // reports a lost quorum, ask the voters directly.
     let quorum = seen || answering(agent, serving, &voters).await >= quorum(voters.len());
     Event::Seen { alone, quorum }
 }
@@ -160,9 +160,9 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
-        // Add the other voters as endpoints. The agent still has to release this host's name in the
-        // store after the local etcd has exited. If this host created the cluster, the local etcd
-        // may be its only endpoint so far.
+        // Add the other voters as endpoints, so that the store stays reachable after the local etcd
+        // has exited. The agent needs the store then, to release this host's name. If this host
+        // created the cluster, the local etcd may be its only endpoint so far.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }

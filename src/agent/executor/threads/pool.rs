@@ -53,10 +53,10 @@ struct Shared<T, S: 'static> {
     wake: Condvar,
     /// Notifies the caller of [`Pool::finished`].
     finished: Notify,
-    /// The future of the agent's event loop. A pool thread polls it to deliver results, so that no
-    /// other thread has to wake up.
+    /// The future of the agent's event loop. A pool thread with results polls this future, so that
+    /// the event loop takes the results on that thread. No other thread has to wake up.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
-    /// Creates the cache of a thread, for data such as an open directory. [`Pool::new`] explains
+    /// Creates a thread's cache, for example of open directory handles. [`Pool::new`] explains
     /// which jobs share a cache. A thread drops its cache before it reports results.
     new_cache: Box<dyn Fn() -> S + Send + Sync>,
     /// The normal limit on the number of working threads. The pool exceeds it only while jobs hang.
@@ -90,9 +90,9 @@ struct State<T, S> {
 impl<T: Send + 'static, S> Pool<T, S> {
     /// Creates a pool. Threads start when jobs arrive.
     ///
-    /// `new_cache` creates a per-thread cache, for data such as an open directory. All jobs that
-    /// were already submitted at that moment can share the cache. A job that is submitted later
-    /// gets a new cache, because the cached data could be older than the event that caused the job.
+    /// Each thread calls `new_cache` to create its own cache, for example of open directory
+    /// handles. A job may use a cache only if the job was submitted before that cache was created.
+    /// Otherwise, the job could be reacting to a change that the cache does not show yet.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {
@@ -149,8 +149,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Waits for results, and takes all that are available.
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
-        // Check for results before waiting for a notification. A pool thread usually delivers
-        // results by polling this future directly, and then sends no notification.
+        // Check for results first, because they usually come without a notification. A pool thread
+        // with results simply polls the event loop, which awaits this future.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -183,8 +183,10 @@ impl<T: Send + 'static, S> Pool<T, S> {
     }
 
     /// Wakes or starts another thread for the waiting jobs. Call this before the event loop does
-    /// lengthy work. The event loop may be running on the pool thread that was expected to take
-    /// those jobs.
+    /// lengthy work.
+    ///
+    /// Pool threads run the event loop between jobs. So the lengthy work may occupy a pool thread,
+    /// and the waiting jobs would be stuck behind that work.
     pub(crate) fn hand_over(&self) {
         let mut state = self.shared.lock();
         if !state.waiting.is_empty() {
@@ -239,9 +241,10 @@ impl<T, S> Shared<T, S> {
 }
 
 impl<T: Send + 'static, S> Shared<T, S> {
-    /// Wakes or starts a thread for the waiting jobs, if that is useful. Below the limit
-    /// `self.usual`, the thread takes a job. At the limit, one spare thread is needed to check for
-    /// jobs that hang.
+    /// Wakes or starts a thread for the waiting jobs, in two cases:
+    /// - Fewer than `self.usual` threads are busy. The additional thread takes a job.
+    /// - Enough threads are busy, but no thread is checking for jobs that hang. The additional
+    ///   thread takes on that task.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -276,17 +279,17 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // The thread's cache, and the number of the newest job when the cache was created. For any
-        // later job, the cached data could be stale.
+        // This thread's cache, paired with the highest job number that may use it. Jobs with higher
+        // numbers were submitted after the cache was created, and need fresher data.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report the finished results before starting this job, which may take long. If a
-                // job hangs, a spare thread normally reports them. But a spare thread does that
-                // only while jobs are waiting, and the queue is now empty.
+                // Report earlier results now, because the next job could hang and hold them back.
+                // Normally a spare thread would notice the hang and report the results. But that
+                // check runs only while jobs are waiting, and the queue is now empty.
                 cache = None;
                 state = self.report(state);
             }
@@ -317,8 +320,10 @@ impl<T: Send + 'static, S> Shared<T, S> {
     }
 
     /// Delivers the finished results by polling the agent's event loop on this thread. The event
-    /// loop awaits [`Pool::finished`], which takes the results. If another thread is polling the
-    /// event loop, that thread polls once more instead.
+    /// loop awaits [`Pool::finished`], which takes the results.
+    ///
+    /// The event loop may already be running on another thread. In that case, this method only asks
+    /// the other thread to poll again.
     fn report<'a>(&'a self, mut state: Locked<'a, T, S>) -> Locked<'a, T, S> {
         let Some(agent_loop) = self.agent_loop.get().and_then(Weak::upgrade) else {
             self.finished.notify_one();

@@ -72,8 +72,10 @@ impl Membership {
         }
     }
 
-    /// Kills an etcd that is still starting. There are three reasons: etcd reports an unexpected
-    /// cluster ID or member ID, it found no leader in time, or the controller cancelled the join.
+    /// Kills an etcd that is still starting. This happens in three cases:
+    /// - etcd has reported an unexpected cluster ID or member ID.
+    /// - etcd has found no leader in time.
+    /// - The controller has cancelled the join.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
             // It is safe to create the cluster again. No host can have joined, since the cluster's

@@ -15,8 +15,8 @@ use crate::cluster::topology::status::Role;
 /// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
 /// How long the first member may take to become the leader. After that, the agent creates the
-/// cluster again. This is needed if etcd was killed before it wrote its first raft entries. The
-/// raft log then lists no voters, so no election can succeed.
+/// cluster again. Waiting longer would not help if etcd was killed before it wrote its first raft
+/// entries. The raft log then lists no voters, so no election can succeed.
 const FOUND: Duration = Duration::from_secs(15);
 /// The time limit for correcting this host's URLs in the member list before etcd starts.
 const READDRESS: Duration = Duration::from_secs(2);
@@ -25,11 +25,11 @@ pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. It gives an operator time for a repair.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The delay before etcd restarts after a failure that needs an operator, as `(initial delay,
-/// maximum number of doublings)`.
+/// The delay before etcd restarts after a failure that needs an operator, as
+/// `(initial delay, maximum number of doublings)`.
 ///
-/// Retrying is still useful, because disk space may be freed or the other members may regain a
-/// quorum. The doubling keeps a failing member down long enough for the controller to replace it.
+/// A restart can succeed if disk space was freed or the other members have regained a quorum. If
+/// etcd keeps failing, the growing delay gives the controller time to replace the member.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.
@@ -182,9 +182,10 @@ impl Membership {
         }
     }
 
-    /// Whether the I/O layer has to send [`Event::Claim`] when this host loses or regains its name
-    /// in the store. The host's offer to run etcd is deleted along with the name, and must be
-    /// rewritten.
+    /// Whether the state machine needs [`Event::Claim`] from the I/O layer. An agent reserves its
+    /// host name with a key in the store, and the event reports that this key has expired or was
+    /// written again. That matters only while the host offers to run etcd, because the offer
+    /// expires with the key.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
@@ -308,8 +309,9 @@ impl Membership {
             _ => Role::Client,
         };
         if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
-            // The request to remove this member got no answer. Perhaps the member has already
-            // become a voter, and the other voters have no quorum without it. So start etcd again.
+            // The host has stopped its joining etcd and asked for the member's removal, but the
+            // store does not answer. Perhaps the member has already become a voter, and the other
+            // voters have no quorum without it. So start etcd again.
             self.fails = self.fails.saturating_sub(1);
             self.pause(now);
         }
@@ -341,8 +343,9 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // The member list still has this host's old URLs, but start etcd anyway. Outgoing
-            // connections to the other members work without the correction.
+            // The update of this host's URLs in the member list has timed out. Start etcd anyway,
+            // since its outgoing connections to the other members work even with the old URLs
+            // listed.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }

@@ -28,7 +28,7 @@ const POLL: Duration = Duration::from_millis(30);
 /// whole write-ahead log.
 const SAME: u32 = 5;
 /// How long to wait for etcd to apply its log, if etcd does not report its progress. This is ample.
-/// A running etcd saves its database ten times a second, so few log entries are left to apply.
+/// A running etcd saves its database ten times a second, which leaves only a few entries to apply.
 const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
@@ -71,9 +71,9 @@ impl Private {
         let opened = prepared.map_err(|e| format!("{}: {e}", sockets.display()))?;
         let url = |name| format!("unix:///proc/self/fd/{}/{name}", opened.as_raw_fd());
         let (url, early) = (url(CLIENT), url(PEER));
-        // Connecting as `root` takes a certificate if authentication is enabled. quorate enables
-        // authentication only in clusters with their own CA, so other clusters need no
-        // certificates.
+        // If authentication is enabled, a client needs a certificate to connect as `root`. quorate
+        // enables authentication only in clusters with their own CA. So create temporary
+        // certificates only for such a cluster.
         let by_authority = tls::given(folder.path()).authority.exists();
         let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));

@@ -38,11 +38,11 @@ const TELL_AGAIN: Duration = Duration::from_secs(10);
 /// How many signals can be queued for the supervising task. The agent sends only SIGTERM and
 /// SIGKILL, once each.
 const ORDERS: usize = 4;
-/// How long a program may take to print its version. etcd normally takes 40 ms, but much longer
-/// when hundreds of agents start at once on a small machine.
+/// The time limit for `etcd --version`. The command normally takes 40 ms, but much longer when
+/// hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The niceness of `etcd --version` when the agent is in no hurry. 19 is the lowest priority. When
-/// many agents start on one machine, it lets more urgent processes run first.
+/// The niceness of `etcd --version` when the agent is in no hurry. 19 is the lowest priority. This
+/// keeps the version checks from slowing down other work when many agents start on one machine.
 const LAST: i32 = 19;
 /// The time limit for running `etcd --version` with the niceness [`LAST`]. On a busy machine, such
 /// a process can starve. So after this time, the command is repeated at normal priority.

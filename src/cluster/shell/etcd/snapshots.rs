@@ -188,7 +188,7 @@ fn folder(state: &Path) -> io::Result<PathBuf> {
 }
 
 /// Removes the oldest snapshots, judging by the times in their names. The new file `saved` is
-/// always kept. After the clock has been set back, its name could make it look like the oldest.
+/// always kept, because it could look like the oldest if the clock has been set back.
 fn prune(folder: &Path, saved: &Path) -> io::Result<()> {
     let surplus = snapshot::surplus(&names_in(folder)).into_iter().map(|name| folder.join(name));
     surplus.filter(|path| path != saved).try_for_each(fs::remove_file)

@@ -36,9 +36,9 @@ mod space;
 const CALM: Duration = Duration::from_secs(1);
 /// The shortest pause before the next check while a learner gets ready.
 const FORMING: Duration = Duration::from_millis(15);
-/// While a learner is catching up, the controller waits this long between a store event and its
-/// next check. Every new host causes several events, and a single check then handles them all. The
-/// delay costs nothing, because the next membership change has to wait for the learner anyway.
+/// While a learner is catching up, the controller waits this long before it reacts to a store
+/// event. Every new host causes several events, and a single check then handles them all. The delay
+/// costs nothing, because the next membership change has to wait for the learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. The interval matters only until the
 /// learner opens its port. After that, a probe blocks until the learner answers.
@@ -151,9 +151,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Runs the controller's checks while the local etcd serves clients. The controller publishes its
-/// view of the cluster in the store, as an [`Explanation`]. `written` holds the last one from this
-/// host.
+/// Runs the controller's checks while the local etcd serves clients. The parameter `written`
+/// remembers the last [`Explanation`] that this host has published in the store.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
     // Connect only to the local etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));
@@ -203,9 +202,9 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // Also wake up when the channel `claim` changes. When this host registers its name, the
-        // watch on the store fires before that channel is updated. The resulting check still finds
-        // no name, so it has to be repeated.
+        // The controller cannot act until this host has claimed its name, so also wake up when the
+        // channel `claim` changes. The watch on the store is not enough for that. The watch fires
+        // before the channel is updated, so the loop would still see no claim and go back to sleep.
         let news = async {
             tokio::select! {
                 () = woken => {}

@@ -1,6 +1,8 @@
-//! Frees space in etcd, as planned by [`crate::cluster::leader::space`]. The agent does this
-//! without becoming the controller first. That would take a write, which a full store rejects. It
-//! does no harm if two agents free space, because every step can be repeated.
+//! Frees space in etcd, as planned by [`crate::cluster::leader::space`].
+//!
+//! The agent does not register as the controller first, because a full store would reject that
+//! write. So two agents may free space at the same time. This is harmless, since every step can be
+//! repeated.
 
 use std::time::{Duration, Instant};
 

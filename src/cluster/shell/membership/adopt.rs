@@ -1,7 +1,7 @@
 //! Handles an etcd in which the key `cluster` is still missing. There are two cases:
 //!
-//! - Agents run this etcd. Then the cluster is brand new, and its creator will write the key soon.
-//! - The etcd is external. Then the first agent that connects writes the key.
+//! - If agents run this etcd, the cluster is brand new, and its creator will write the key soon.
+//! - If the etcd is external, the first agent that connects writes the key.
 
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
 }
 
 /// Returns the cluster record of an external etcd, and writes the record if it is missing. Returns
-/// `None` if a request fails. Also returns `None` if the etcd turns out to be run by agents. In
-/// that case, only the cluster's creator may write the record.
+/// `None` if a request fails, or if the member names show that the etcd is not external after all.
+/// When agents run the etcd, only the cluster's creator may write the record.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;

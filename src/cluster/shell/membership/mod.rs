@@ -117,12 +117,13 @@ struct MembershipRunner<'a> {
     pace: Option<ProbeTiming>,
     /// The last answer of this host's etcd to a probe.
     probe: Option<MemberStatus>,
-    /// Waits until this host's nomination changes after the store revision in the field `revision`.
+    /// Waits for a change of this host's nomination: the record in which the controller asks the
+    /// host to start etcd. Changes up to the store revision `self.revision` are ignored.
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// This host's [`NameClaim`] at the time of its offer to run etcd. The future in the field
-    /// `lost` completes when that claim ends.
+    /// The [`NameClaim`] that this host held when it offered to run etcd. The next field, `lost`,
+    /// waits for the end of that claim.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

@@ -54,9 +54,9 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
 /// vote, so that the number of voters does not grow.
 ///
-/// Without a replacement, dead voters are removed only if the failure tolerance rises. That can
-/// happen because the quorum shrinks: three live voters tolerate no failure in a cluster of four,
-/// but one failure in a cluster of three.
+/// Without a replacement, dead voters are removed only if the failure tolerance rises. For example,
+/// a cluster with three live voters and a dead one has a quorum of three, and tolerates no failure.
+/// Without the dead voter, the quorum is two, and one voter may fail.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -125,10 +125,10 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 
 /// Rule 6: decide whether to keep a learner that is not about to become a voter.
 ///
-/// - A cluster with a single voter that is below its desired size adds a learner. So in a cluster
-///   of two hosts, the second host has a copy of the data.
-/// - A cluster that has reached its desired size removes its learner, unless the learner is about
-///   to replace a voter. The learner's host becomes a spare again.
+/// - If the cluster has a single voter but should have more, add a learner. So in a cluster of two
+///   hosts, the second host has a copy of the data.
+/// - If the cluster has reached its desired size, remove the learner, unless it is about to replace
+///   a voter. The learner's host becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {

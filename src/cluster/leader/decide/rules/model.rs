@@ -315,9 +315,9 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }
-    // No action may reduce the failure tolerance, except for the removal of a reachable voter. That
-    // loss is unavoidable when, for example, the voter has asked to leave. `check_removed` verifies
-    // that such a removal has a valid reason.
+    // Only one action may reduce the failure tolerance: removing a reachable voter. That is
+    // unavoidable when, for example, the voter has asked to leave. `check_removed` verifies that
+    // such a removal has a valid reason.
     let goes = |id: &u64| before.voters.iter().any(|v| v.id == *id && v.up);
     let taken = matches!(action, Action::Remove { id, .. } if goes(id));
     assert!(slack(after) >= slack(before) || taken, "I6: {before:?} {action:?}");

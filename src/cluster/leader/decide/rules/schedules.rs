@@ -79,8 +79,8 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
         }
         Host::Spare => Host::Barred,
-        // An operator adds a voter manually. The new voter is down but can raise the quorum, so do
-        // this only if the cluster tolerates a failure.
+        // An operator manually adds a voter that is down. The cluster may then need one more vote
+        // for a quorum. So simulate this only if the cluster has a vote to spare.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
