@@ -32,9 +32,9 @@ pub enum Phase {
 pub struct StateIdentity {
     /// The format version of this record.
     pub v: u32,
-    /// A random ID of the directory. Suppose an agent claims a host name that is in use. The same
-    /// ID means that the name's owner has restarted. A different ID means that two agents want the
-    /// same name.
+    /// A random ID of the directory. If an agent finds its host name in use, it compares this ID
+    /// with the ID of the name's owner. Equal IDs mean that the agent itself has restarted.
+    /// Different IDs mean that two agents want the same name.
     pub instance: String,
     /// The host that the directory belongs to.
     pub hostname: String,
@@ -135,10 +135,11 @@ impl StateIdentity {
         self.cluster_uuid.is_some() || self.phase != Phase::None
     }
 
-    /// Returns the cluster options of the last start. If the state directory comes from an older
-    /// quorate, no options are stored, and this function reconstructs them. A member gets its
-    /// stored URLs. Any other host gets `--seeds` with the parameter `seeds`: the URLs of the last
-    /// known voters.
+    /// Returns the cluster options of the last start. An older quorate did not store the options.
+    /// In that case, this function reconstructs them:
+    /// - For a member, it returns `--client-urls` and `--server-urls` with the stored URLs.
+    /// - For any other host, it returns `--seeds`. The caller passes the URLs of the last known
+    ///   voters for this purpose.
     pub fn last_options(&self, seeds: &[String]) -> Vec<String> {
         if !self.options.is_empty() {
             return self.options.clone();

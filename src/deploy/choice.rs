@@ -175,9 +175,9 @@ impl Deploys {
 
     /// Decides which deploy a host runs next.
     ///
-    /// If the store has lost the host's current deploy, the host stays on that deploy. It moves on
-    /// only if a deploy with a higher number targets the host, or if an operator has accepted the
-    /// loss (the parameter `accepted`).
+    /// If the store has lost the host's current deploy, the host stays on that deploy. The host
+    /// moves on only if a deploy with a higher number targets it, or if an operator has accepted
+    /// the loss (the parameter `accepted`).
     pub fn next_for(
         &self,
         host: &HostName,

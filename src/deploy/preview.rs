@@ -32,8 +32,8 @@ const WAITS_MAX: usize = 100;
 pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
-    /// The exports that are published now. The preview ignores those of any host listed in the
-    /// field `hosts`, and computes that host's exports from its programs.
+    /// The exports that are published now. For the hosts in [`Self::hosts`], the preview does not
+    /// use these exports, but computes new ones from the graph files.
     pub exports: Exports,
     /// The programs (parsed graph files) that each host runs before and after the change.
     pub hosts: BTreeMap<HostName, Programs>,
@@ -111,8 +111,9 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // An export counts as authenticated only if it was written after etcd authentication
-            // was enabled. The highest possible revision always meets that condition.
+            // Treat this simulated export as authenticated. An export counts as authenticated if
+            // its revision is later than the revision at which etcd authentication was enabled. So
+            // use the highest possible revision.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

@@ -176,9 +176,11 @@ impl HostState {
     }
 }
 
-/// Returns the states of all hosts. Hosts that have finished may still differ in the exports that
-/// they have received. They are then all reported as [`HostState::Busy`], because a late export can
-/// still change a graph.
+/// Returns the states of all hosts.
+///
+/// Finished hosts should all have received the same exports. If they have not, an export is still
+/// on its way and may change a graph. In that case, every finished host is reported as
+/// [`HostState::Busy`].
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,

@@ -50,13 +50,12 @@ impl FromStr for Step {
     }
 }
 
-/// Returns, for each step, all hosts that have the deploy after that step. `None` means all hosts.
-/// Steps that add no host are left out.
+/// Plans a rollout. Returns one entry per step, with the hosts that have the deploy by the end of
+/// that step. An entry of `None` stands for the whole cluster. Steps that add no host are left out.
 ///
-/// An earlier command may already have deployed the same content to some hosts. The parameter
-/// `begun` is then the record of that deploy, and those hosts form an extra first step. A rollout
-/// stops at the first step in which a host fails. So it reaches new hosts only if the earlier hosts
-/// are healthy.
+/// To resume a partial rollout of the same content, pass its record as `begun`. The hosts that
+/// already have the content then form an extra first step. If one of these hosts fails, the rollout
+/// stops there, before it reaches any new host.
 ///
 /// # Errors
 /// No host is online.

@@ -58,9 +58,10 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds whose names are not in [`HARMLESS`]. In a graph file, a line such as `timer:`
-/// opens the list of resources of that kind. Such a line must not be mistaken for a secret field,
-/// or everything below it would be hidden.
+/// Names of resource kinds that are harmless as a heading. In a graph file, a line such as `timer:`
+/// starts the list of resources of that kind. Without this exception, the heading would count as a
+/// secret field, and everything below it would be hidden. Kinds such as `file` need no exception,
+/// because they are in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
@@ -84,10 +85,12 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
     hidden.filter(|_| !shown.trim().is_empty())
 }
 
-/// Whether the line must be hidden because of the YAML keys under which it is nested. These keys
-/// are found by their smaller indentation. A key that is not in [`HARMLESS`] hides the line, unless
-/// the key only opens a list of resources. A line that has no `key:` of its own (`is_text`) is
-/// shown only if its nearest enclosing key is in [`HARMLESS`].
+/// Whether the line may be part of a secret value that starts further up. The function walks up
+/// through the YAML keys that enclose the line, using their indentation. The line is safe to show
+/// only if each of these keys is in [`HARMLESS`] or is a heading from [`KINDS`].
+///
+/// `is_text` means that the line has no `key:` of its own. The nearest key above such a line must
+/// be in [`HARMLESS`].
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -116,8 +119,9 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // When in doubt, hide the line. Either the search gave up after `ABOVE_BYTES`, and may have
-    // missed a secret key further up. Or the line is bare text that is nested under no key.
+    // No enclosing key marks the line as secret. Still hide the line in two doubtful cases:
+    // - The loop looked back only `ABOVE_BYTES`, and did not reach the outermost key.
+    // - The line is bare text, and no key encloses it.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 
@@ -140,9 +144,9 @@ impl Indent {
         }
     }
 
-    /// Returns a column for finding this line's parent key: the parent starts left of that column.
-    /// For `  mode: x`, the result is 2. For the list item `  - x`, the result is 3, because YAML
-    /// allows a list's dashes in the same column as the parent key.
+    /// Returns the column that separates this line from its parent key: the parent must start
+    /// further left. Usually, that is the column at which this line starts. For a list item, it is
+    /// one column further right, because YAML allows the parent key in the same column as the dash.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

@@ -57,9 +57,9 @@ pub enum Event {
     },
     /// The watch reported an event for the resource of this vertex.
     Touched(VertexId),
-    /// Another program is writing to the managed object or has truncated it. The engine runs the
-    /// resource as a routine check. Such a run does not delay convergence, unless it makes a change
-    /// or ends in an error.
+    /// Another program is writing to the object that the resource manages, such as a file, or has
+    /// truncated it. The engine runs the resource as a routine check. That means that the run does
+    /// not delay convergence, unless it makes a change or ends in an error.
     Written(VertexId),
     /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
     Finished {

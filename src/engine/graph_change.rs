@@ -121,8 +121,9 @@ impl Engine {
         self.apply_inherited_refreshes();
     }
 
-    /// Delivers the refreshes that were still pending before the agent restarted. A refresh is
-    /// delivered only if the graph has a notifying edge between its two resources.
+    /// Delivers the refreshes that were still pending when the agent restarted. Each refresh has a
+    /// sending and a receiving resource. It is delivered only if the graph has a `notify` edge from
+    /// the sender to the receiver.
     fn apply_inherited_refreshes(&mut self) {
         for (from, to) in std::mem::take(&mut self.inherited_refreshes) {
             match self.position(&to).filter(|at| self.notifies(&from, *at)) {
@@ -151,8 +152,8 @@ impl Engine {
         }
     }
 
-    /// Rebuilds the number of vertices in each state, after the graph was replaced. Any vertex may
-    /// have different predecessors now, so this also queues all vertices for a state update.
+    /// Counts the vertices in each state again, after the graph was replaced. Any vertex may have
+    /// different predecessors now, so this also queues all vertices for a state update.
     fn recount_states(&mut self) {
         self.tally = Tally::default();
         for slot in &self.slots {

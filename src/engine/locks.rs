@@ -23,8 +23,8 @@ struct Lock {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Locks {
     by_semaphore: BTreeMap<Semaphore, Lock>,
-    /// Locks that may now admit a waiting vertex, because their holders or their queue have
-    /// changed. [`Locks::candidates`] works through this set.
+    /// The locks whose holders or queue have changed. A vertex that waits for such a lock may be
+    /// able to start now. [`Locks::candidates`] works through this set.
     changed: BTreeSet<Semaphore>,
     last_ticket: Ticket,
 }
@@ -78,9 +78,10 @@ impl Locks {
         true
     }
 
-    /// Returns vertices that may be able to start now, each as its ticket and its index. They come
-    /// from the front of one lock's queue, and may still need other locks. Each call removes one
-    /// lock from the set `changed`. Returns `None` when that set is empty.
+    /// Returns vertices that may be able to start now, as pairs of queue position and vertex index.
+    /// Each call removes one lock from the set `changed`, and returns the vertices at the front of
+    /// that lock's queue. These vertices may still need other locks. Returns `None` when the set is
+    /// empty.
     pub(super) fn candidates(&mut self) -> Option<Vec<(Ticket, usize)>> {
         let one = self.changed.pop_first()?;
         Some(self.first_in_queue(&one).collect())
@@ -95,8 +96,9 @@ impl Locks {
         });
     }
 
-    /// Returns the vertices at the front of a lock's queue, each as its ticket and its index. If
-    /// the lock allows 3 holders and has 1, these are the first 2 vertices.
+    /// Returns as many vertices from the front of a lock's queue as the lock has room for. For
+    /// example, a lock with a limit of 3 and one current holder has room for 2 vertices. Each item
+    /// is a pair of queue position and vertex index.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

@@ -301,8 +301,9 @@ impl Engine {
     }
 
     fn start_ready(&mut self, now: Timestamp) {
-        // No update is needed between these starts. A vertex that starts goes from pending to
-        // running, and its successors wait in both states. So the other vertices stay ready.
+        // This loop does not need to recompute the vertex states after each vertex. Starting a
+        // vertex only takes it from pending to running, and its successors wait in both states. So
+        // the other vertices stay ready.
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }

@@ -10,8 +10,8 @@ pub(super) struct Run {
     /// watch event, increments that counter. If the counter is higher when this run ends, the
     /// vertex must run again.
     pub(super) covered_reasons: u64,
-    /// The vertex's flag `pending_change`, moved here when this run started. If set, the resource
-    /// changed before this run, and its successors have yet to be notified.
+    /// Whether the resource had an earlier change that its successors have not been notified of.
+    /// When a run starts, it takes over this flag from the vertex.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

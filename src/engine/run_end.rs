@@ -54,9 +54,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The engine took the triggering event for an echo of the previous run's own change,
-            // and exempted it from the rate limit. But this run changed something or failed, so the
-            // event came from outside. Take the token now.
+            // The event that triggered this run was exempt from the rate limit, because it seemed
+            // to be caused by the previous run. But this run had work to do or failed, so the event
+            // must have come from outside. Count the event against the rate limit now.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -130,8 +130,11 @@ impl Engine {
     }
 
     /// Handles the end of a run whose vertex was removed or replaced in the meantime. Returns
-    /// `false` for other runs. The result of the run is discarded, with one exception. If the run
-    /// made a change, the replacing vertex notifies the successors after its next successful run.
+    /// `false` for other runs.
+    ///
+    /// The result of the run is discarded. But if the run made a change and the vertex was
+    /// replaced, the successors still need a notification. The new vertex sends it once it has run
+    /// successfully.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {
@@ -185,7 +188,8 @@ impl Engine {
     }
 
     /// Notifies the successors of a vertex after a successful run. If the run made a change, each
-    /// successor on a `notify` edge gets a refresh. Successors that have failed run again.
+    /// successor on a `notify` edge gets a refresh. After a change or a recovery, any failed
+    /// successor is also retried.
     fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
         if !changed && !recovered {
             return;

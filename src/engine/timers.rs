@@ -46,8 +46,9 @@ impl Timers {
         self.removed_runs.remove(&(due, resource.clone()));
     }
 
-    /// Records that a wake-up has arrived. It may have been an outdated one, so
-    /// [`Timers::next_wake_up`] will ask for a wake-up again.
+    /// Records that a wake-up has arrived. The wake-up may answer an older request, so the latest
+    /// request can no longer be assumed to be pending. [`Timers::next_wake_up`] will therefore make
+    /// a new request.
     pub(super) fn woken(&mut self) {
         self.requested = None;
     }

@@ -57,23 +57,23 @@ pub(super) struct VertexState {
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
     pub(super) reasons: u64,
-    /// How many of the triggers counted in the field `reasons` have been handled. A finished run
+    /// How many triggers have been handled, out of the total in the field `reasons`. A finished run
     /// has handled all triggers that arrived before it started.
     pub(super) covered_reasons: u64,
-    /// The pending refreshes: no successful run has handled them yet. The key is the resource that
-    /// sent the refresh. The value is a copy of the counter `reasons` from when the refresh
-    /// arrived. It shows whether a run started before or after the refresh.
+    /// The refreshes that still need a successful run. Maps the sending resource to the value that
+    /// the counter `reasons` had when the refresh arrived. A run records the same counter when it
+    /// starts. Comparing the two numbers shows whether the refresh arrived in time for that run.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
     /// The token bucket for the meta parameter `limit`, which limits how often an event can start a
     /// run.
     pub(super) bucket: Option<Box<TokenBucket>>,
-    /// The rate limit is delaying an event. Any other trigger clears this flag, because the
-    /// resulting run handles the event too.
+    /// Whether an event is waiting for the rate limit to allow a run. If something else triggers a
+    /// run first, the flag is cleared, because that run handles the event too.
     pub(super) awaits_token: bool,
-    /// Set if the last run has changed the resource, so that the watch will probably report that
-    /// change next. Such an event is called an echo, and is exempt from the rate limit.
+    /// Whether the last run changed the resource. If so, the watch will probably report that change
+    /// next. Such an event is called an echo, and is exempt from the rate limit.
     pub(super) expects_echo: bool,
     /// Set if the upcoming run is due to a presumed echo: a watch event that the previous run
     /// caused.
@@ -90,12 +90,12 @@ pub(super) struct VertexState {
     pub(super) routine_check: bool,
     /// This vertex is included in the engine's count of routine checks.
     pub(super) counted_as_check: bool,
-    /// Whether the engine's counter `limited_retries` includes this vertex. It should while a retry
-    /// is scheduled, unless the vertex retries forever.
+    /// Whether this vertex is included in the engine's counter `limited_retries`. That counter
+    /// covers the vertices that have a retry scheduled, except for vertices that retry forever.
     pub(super) counted_as_retry: bool,
-    /// Whether the next successful run counts as a recovery, which makes the failed successors run
-    /// again. The flag starts as true, and a successful run clears it. It is set again when the
-    /// vertex fails or is blocked.
+    /// Whether this vertex has failed or been blocked since it last succeeded. Also true before the
+    /// first success. If the flag is set, the next success counts as a recovery, and the engine
+    /// retries any successors that have failed.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.
@@ -113,8 +113,8 @@ pub(super) struct VertexState {
     failed_predecessors: usize,
     /// Number of unfinished predecessors that may refresh this vertex.
     unfinished_notifiers: usize,
-    /// Whether this vertex lets its successors run, makes them wait or blocks them. The successors
-    /// derive their counts of unfinished and failed predecessors from this value.
+    /// The effect of this vertex on its successors: they may run, must wait, or are blocked. The
+    /// successors derive their counts of unfinished and failed predecessors from this value.
     pub(super) gate: SuccessorGate,
 }
 
@@ -201,8 +201,8 @@ impl VertexState {
         self.covered_reasons > 0 || matches!(self.phase, Phase::Running(_))
     }
 
-    /// Whether the vertex has received a trigger, such as a watch event, that no finished run has
-    /// handled.
+    /// Whether a trigger, such as a watch event, is still unhandled. A trigger counts as handled
+    /// only when the resulting run has finished.
     pub(super) fn is_dirty(&self) -> bool {
         self.reasons != self.covered_reasons
     }
@@ -212,9 +212,9 @@ impl VertexState {
         self.is_dirty() || self.awaits_token
     }
 
-    /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. That
-    /// run also takes the place of a scheduled retry or a delayed event. If the last run failed,
-    /// the retry count is reset.
+    /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. A
+    /// scheduled retry is then unnecessary, and so is a separate run for an event that the rate
+    /// limit has delayed. If the last run failed, the retry count is reset.
     pub(super) fn add_reason(&mut self) {
         self.reasons += 1;
         (self.awaits_token, self.routine_check) = (false, false);
@@ -268,8 +268,9 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Postpone the event until the run has ended. If the run turns out to have made a
-            // change, it probably caused the event itself, and the rate limit does not apply.
+            // Whether the rate limit applies depends on the result of this run, so postpone the
+            // event until then. A run that makes a change has probably caused the event. Such an
+            // event is exempt from the limit.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {

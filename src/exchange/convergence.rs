@@ -38,7 +38,8 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// Shows which rollbacks the host has processed: the highest ID among the rolled-back deploys.
+    /// The ID of the newest rolled-back deploy that targets this host. The host reports the ID to
+    /// confirm that it has processed the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The newest deploy, if the host cannot use it.
@@ -109,19 +110,20 @@ impl ConvergenceRecord {
 }
 
 /// Computes one host's share of the checksum over all exports.
-///
-/// A host rewrites its summary of its exports (the publisher record) whenever they change. So the
-/// `revision` of that summary identifies the version of the exports. The first flag says whether
-/// the exports are live, that is, whether their agent is online and in service. The second flag
-/// says whether all exports have arrived here.
+/// - `revision` identifies the version of the host's exports. It is the revision of the host's
+///   publisher record, which is rewritten whenever the exports change.
+/// - `flags[0]` is true if the host's agent is online and the host is not decommissioned.
+/// - `flags[1]` is true if the calling agent has received the host's exports completely.
 pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
     Sum::of_parts([host.as_str().as_bytes(), &revision.to_le_bytes(), &flags.map(u8::from)])
 }
 
-/// Turns the total of [`sum_of_set`] over all hosts into a short text. Hosts compare this text to
-/// check that they have seen the same exports. The text depends on each host's summary of its
-/// exports, not on the individual exports. So hosts can compare it even if they watch different
-/// kinds.
+/// Formats the checksum over all exports as a short text. Hosts compare this text to check that
+/// they have seen the same exports.
+///
+/// To compute `all`, call [`sum_of_set`] for each host and add up the results. That function uses
+/// only the version of a host's exports, not their content. So hosts can compare the text even if
+/// they watch different kinds.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
     // Shorten the digest, because every host writes it to the store. Half of the checksum is enough

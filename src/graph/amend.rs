@@ -1,7 +1,7 @@
 //! Replaces individual resources of a graph without compiling the whole graph again.
 //!
-//! The functions return `None` if a change may affect other resources. Such changes are an added or
-//! removed resource, a different path, and a different `recv`.
+//! The functions return `None` if a change may affect other resources. That is the case if a
+//! resource is added or removed, or if its path or its `recv` changes.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
 use crate::kind;
 
 /// Returns `old` with updated field values for the local resources in `specs`. Returns `None` if
-/// the update may affect other resources. Such updates are a new resource, a different path, and a
-/// different `recv`.
+/// the update may affect other resources, for example because it adds a resource or changes a path
+/// or a `recv`.
 pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
     replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))

@@ -106,8 +106,8 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 /// added. The map gives the number of each resource's component.
 ///
 /// An edge can close a cycle only if both ends are in the same component. So only those edges need
-/// the slow search for a cycle. Searching for every edge would take quadratic time if many files
-/// depend on a long chain of resources.
+/// the slow search for a cycle. Running that search once per edge would take quadratic time if many
+/// files depend on a long chain of resources.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);

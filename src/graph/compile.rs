@@ -82,7 +82,8 @@ pub(super) fn local_vertex(
 }
 
 /// Returns the resource without any state from earlier runs, so that a changed resource starts
-/// clean. For an unchanged resource, [`Graph::keep`] later takes the old vertex with its state.
+/// clean. An unchanged resource does not lose its state: [`Graph::keep`] later replaces it with its
+/// counterpart from the previous graph.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }

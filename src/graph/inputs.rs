@@ -22,9 +22,10 @@ impl ResourceSpec {
         for field in relative_inputs(kind, &self.fields) {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
-                // The export contains a relative path, which other hosts may be unable to use. Only
-                // warn about this if the resource is merely exported (`@@`). This host never reads
-                // the path, and a collect rule can still replace it.
+                // The export contains a relative path, which other hosts may be unable to use. For
+                // a resource that is exported but not applied here (`@@`), this is a warning rather
+                // than an error. This host never reads the path, and a collect rule can still
+                // replace it.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);

@@ -254,7 +254,7 @@ pub struct Collected {
     /// The directory that the resource is confined to, if any. The path is normalised and absolute.
     pub within: Option<Arc<Path>>,
     /// Whether the export was withdrawn. If so, this resource undoes the original one, for example
-    /// with `state: absent`. The agent applies it once.
+    /// with `state: absent`. The agent applies this removal once.
     pub gone: bool,
     /// The built resource.
     pub built: Built,

@@ -256,7 +256,7 @@ struct LocalEtcd {
     program: Option<etcd::process::Program>,
     /// Why no usable etcd program was found. `None` if this host has one or does not need one.
     missing: Option<String>,
-    /// The quorate program. The agent starts etcd through its subcommand `etcd-child`.
+    /// The path of the quorate program. The agent starts etcd by running `quorate etcd-child`.
     starter: PathBuf,
     spawner: etcd::process::Spawner,
     child: Mutex<Option<etcd::process::Running>>,

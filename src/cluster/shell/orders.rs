@@ -47,9 +47,9 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Whether `key` no longer exists at this revision. The agent asks this when its request to delete
-/// the key seems to have failed. If the key is gone, the agent assumes that the deletion succeeded
-/// and only the response was lost.
+/// Whether `key` has been deleted or overwritten since it was written at `revision`. The agent uses
+/// this check when its request to delete the key seems to have failed. If the check returns true,
+/// the agent assumes that the deletion succeeded and only the response was lost.
 async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
     let now = agent.store.range(key).await;
     now.is_ok_and(|now| now.entries.iter().all(|one| one.key != key || one.revision != revision))

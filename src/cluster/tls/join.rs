@@ -1,6 +1,6 @@
 //! The protocol and the URLs of the join port, where hosts request certificates. A certificate
-//! always identifies the host that requested it. A host with a token may have extra DNS names and
-//! addresses added to its certificate, without proving that it owns them.
+//! always identifies the host that requested it. A host with a token can also request extra DNS
+//! names and addresses, without proving that it owns them.
 
 use serde::{Deserialize, Serialize};
 

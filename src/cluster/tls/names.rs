@@ -72,9 +72,10 @@ pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<S
     names
 }
 
-/// Returns the host that already uses this DNS name or address, as its host name or in an
-/// advertised URL. The hosts to search are given as pairs of host name and advertised URLs. Returns
-/// `None` for local names such as `localhost`, which every host uses.
+/// Finds out which host already uses `name`, a DNS name or an address. `others` lists the hosts to
+/// search, each with its advertised URLs. A host matches if it is called `name`, or if one of its
+/// URLs points to `name`. Returns `None` for local names such as `localhost`, which every host
+/// uses.
 pub fn owner<'a>(name: &str, others: &'a [(String, Vec<String>)]) -> Option<&'a str> {
     let wanted = plain(name);
     if LOCAL.contains(&wanted.as_str()) {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// The name in the certificate with which the old CA vouches for the new CA's key. No host can
-/// request a certificate with this name.
+/// When the CA is replaced, the old CA vouches for the new CA's key by issuing a certificate for
+/// it. This is the DNS name in that certificate. No host can request a certificate with this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].

@@ -55,7 +55,7 @@ impl Token {
 
     /// Returns the store record for a deployer token.
     ///
-    /// An older agent ignores the record's field `deployer`, and would take the token for a join
+    /// An older agent ignores the record's field `deployer`, and would accept the token as a join
     /// token. To prevent that, the secret is hashed with a prefix. The older agent hashes without
     /// the prefix, finds no match, and rejects the token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {

@@ -153,9 +153,8 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the store has the public key of every member. Only quorate versions that request a
-    /// member certificate report their key. So if this is true, every member should have such a
-    /// certificate.
+    /// Whether the store has the public key of every member. If so, every member should also have a
+    /// member certificate, because both features came with the same quorate version.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }

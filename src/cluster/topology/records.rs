@@ -68,8 +68,8 @@ pub struct Records {
 }
 
 impl Records {
-    /// The key prefixes of the records that the controller needs for its decisions. The field
-    /// `decision` is not among them: that record is large.
+    /// The key prefixes of the records that the controller needs for its decisions. The list leaves
+    /// out [`keys::decision`], because the record under that key is large.
     pub fn for_decisions() -> Vec<String> {
         vec![
             keys::cluster(),

@@ -75,9 +75,10 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock that this vertex needs but cannot get now. A lock is unavailable if its
-    /// holders and the vertices ahead in its queue add up to the lock's limit. The closure `before`
-    /// says whether a waiting vertex is ahead of this vertex.
+    /// Returns a lock that this vertex needs but cannot get now. For each lock, the function counts
+    /// the current holders and the waiting vertices that are ahead of this vertex. The lock is
+    /// unavailable if that count reaches the limit. The closure `before` says whether a waiting
+    /// vertex is ahead.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -257,8 +258,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll counts as an event too, but its run may still be delayed by the rate limit.
-            // That event is not lost, so accept a vertex whose routine check is still to come.
+            // The model records a poll as an event. The rate limit may still be delaying the run
+            // for that poll (a routine check). Such an event does not count as lost.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

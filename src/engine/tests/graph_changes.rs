@@ -118,8 +118,9 @@ fn new_notifying_edge_sends_no_refresh() {
     assert_eq!(world.commands(), "run:a refresh:b");
 }
 
-/// At first, vertex z is blocked by the failed vertex x. The second graph drops that edge and adds
-/// an edge from z to b. While the engine loads this graph, b must never count as blocked by z.
+/// At first, vertex z is blocked by the failed vertex x. The second graph drops that edge, which
+/// unblocks z, and makes b depend on z. If the engine updated b before z, b would briefly count as
+/// blocked.
 #[test]
 fn vertex_state_is_updated_after_its_predecessors() {
     let mut world = TestEngine::new();

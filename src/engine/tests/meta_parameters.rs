@@ -206,8 +206,9 @@ fn events_caused_by_a_run_itself_need_no_token() {
     assert_eq!(healed, 5);
 }
 
-/// The rate limit exempts an event that seems to come from the resource's own run. If the event
-/// turns out to be external, it must count against the limit after all.
+/// When a run changes a resource, the watch usually reports that change as an event. The rate limit
+/// exempts such an event. If the event turns out to be external, it must count against the limit
+/// after all.
 #[test]
 fn foreign_event_mistaken_for_an_echo_costs_a_token() {
     let mut world = TestEngine::settled("a@limit/5000/4");

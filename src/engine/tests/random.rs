@@ -36,9 +36,9 @@ enum End {
     Failed,
 }
 
-/// One step of a schedule (a random test case). A step that acts on a vertex or a run holds a
-/// number, which picks among those that exist at that moment. Every step is therefore valid in
-/// every state.
+/// One step of a schedule (a random test case). Some steps act on a vertex or on a run. Such a step
+/// carries a number, which selects one of the vertices or runs that currently exist. Every step is
+/// therefore valid in every state.
 #[derive(Clone, Copy, Debug)]
 enum Op {
     /// A new random graph.
@@ -123,8 +123,8 @@ impl Link {
     }
 }
 
-/// Derives random meta parameters from a vertex's index and version number. Half of the results are
-/// the defaults, apart from `noop`.
+/// Derives random meta parameters from a vertex's index and version number. The vertex at index
+/// [`NOOP`] always gets `noop`. In half of the cases, all other parameters keep their defaults.
 fn meta(at: usize, version: i64) -> Meta {
     let mut dice = Dice(at as u64 * 1_000 + version as u64);
     let mut meta = Meta { noop: at == NOOP, ..Meta::default() };
@@ -280,8 +280,8 @@ impl Schedule {
     }
 
     /// Reports to the engine that one of its inactive watches is active now. If all watches are
-    /// active, one call in five reports a watch as active again, as an agent does after replacing
-    /// it.
+    /// already active, sometimes repeats the report for one of them. A real agent does that after
+    /// it has replaced a watch.
     fn arm(&mut self, pick: usize) -> Result<(), String> {
         let vertices = self.model.vertices();
         let unarmed: Vec<_> = vertices.iter().filter(|(_, armed)| !armed).collect();
@@ -344,7 +344,7 @@ impl Schedule {
 
     /// Answers all commands until the engine converges, and ends every run with the result `end`.
     /// Polling can keep the engine from ever converging. So if the graph has a vertex with `poll`,
-    /// it is enough that no work is left.
+    /// the function already returns when no work is left.
     fn settle(&mut self, end: End) -> Result<(), String> {
         self.send(Event::Complete(true))?;
         for _ in 0..10_000 {

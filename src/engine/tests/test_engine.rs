@@ -131,8 +131,7 @@ pub(super) struct TestEngine {
     pub(super) now: Timestamp,
     /// Whether each `Watch` command is answered immediately with a `Watching` event.
     pub(super) watches_answered: bool,
-    /// The vertex ID from the latest `Watch` command for each resource, by the name of the
-    /// resource.
+    /// Maps each resource name to the vertex ID in the latest `Watch` command for that resource.
     pub(super) watched: BTreeMap<String, VertexId>,
     /// The unfinished runs, by the name of the resource.
     pub(super) runs: BTreeMap<String, (VertexId, RunId)>,

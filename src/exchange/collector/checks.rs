@@ -18,8 +18,11 @@ use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
 /// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
-/// be a symbolic link. The directory's own path without a trailing slash also counts as an escape.
-/// Such a path denotes a file, so an export could use it to replace the directory.
+/// be a symbolic link.
+///
+/// If `within` is `/srv/`, the path `/srv` also counts as an escape. In quorate, a path without a
+/// trailing slash denotes a file. So an export with that path could replace the directory with a
+/// file.
 pub(super) fn leaves(path: &str, within: &str) -> bool {
     let itself = || !path.ends_with('/') && clean(path) == clean(within);
     match path.strip_prefix(within) {
@@ -147,9 +150,10 @@ pub(super) fn consent_to_kind(
     }
 }
 
-/// Checks that the rule's `allow` list permits what these fields do, such as removing a key. The
-/// parameter `given` holds only the fields that the exporting host chose, and `whole` holds all
-/// fields.
+/// Checks that the rule allows the risky actions that a resource would perform. For example, a `kv`
+/// resource without a value deletes its key, which needs `allow: [remove]`. The parameter `whole`
+/// holds all fields of the resource, and `given` holds only the fields that the exporting host
+/// chose.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
     kind: &str,

@@ -24,8 +24,9 @@ struct ChosenCandidate {
 /// Resolves conflicts, and returns the resources to apply. The exports that lose are added to
 /// `held`, the list of exports that are not applied. `candidates` must be sorted by kind and name.
 ///
-/// The returned flag is true if several exports compete for a path and none of them wins. One of
-/// them may have been applied earlier, and its file must then be left alone.
+/// The returned flag is true if several exports compete for a path and none of them wins. A file
+/// from one of these exports may already exist at that path. The flag keeps `purge` from deleting
+/// that file.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -65,8 +66,8 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
 }
 
 /// Makes one resource from candidates with the same kind and name. If their fields differ, the
-/// rule's `conflict` setting chooses the winner. If there is no winner, this host keeps the
-/// resource as it is applied now, provided that some host still exports those fields.
+/// rule's `conflict` setting chooses the winner. Without a winner, the candidate that matches the
+/// currently applied resource stays in effect. If no candidate matches, returns `None`.
 fn among_exporters(
     group: &[Candidate],
     applied: &[Collected],
@@ -175,9 +176,10 @@ fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     groups.into_values().collect()
 }
 
-/// Ensures that only one resource manages each path or line. A local resource always keeps its
-/// path. Among collected resources, the winner is the resource that is already applied. If there is
-/// not exactly one such resource, all of them lose.
+/// Ensures that only one resource manages each path or line. If several resources compete:
+/// - A local resource always wins.
+/// - Otherwise, if exactly one of the competitors is already applied, it wins.
+/// - Otherwise, no resource wins.
 fn one_per_target(
     winners: Vec<ChosenCandidate>,
     occupied: &Occupied,

@@ -1,6 +1,6 @@
 //! The input and the output of a collect rule: an export, and the candidate resource that the rule
-//! makes from it. A rule cannot use sealed (encrypted) fields in conditions, names or paths. Those
-//! appear in logs and error messages, which would reveal the secret.
+//! makes from it. Conditions, names and paths appear in logs and error messages. To keep secrets
+//! out of the logs, a rule cannot use sealed (encrypted) fields in these places.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -44,8 +44,9 @@ pub(super) fn opened(
 /// The values that templates can use, with and without the sealed fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// The same values, plus the decrypted fields. They must not leak into logs. So a template may
-    /// use them only to fill a secret field, since such a field is never printed.
+    /// The values from the field `open`, plus the decrypted fields. Decrypted data must not leak
+    /// into logs. So a template may use these values only to fill a secret field, which is never
+    /// printed.
     pub(super) opened: Option<Vars<'a>>,
 }
 

@@ -83,9 +83,10 @@ fn one(
         })
 }
 
-/// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. A
-/// dangerous resource such as `exec` needs `allow: [power]`. It also needs `unauthenticated` if any
-/// exporting host is not authenticated. Rules without `gather` have the same requirements.
+/// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. For
+/// a dangerous kind such as `exec`, the list must contain `power`. If an exporting host is not
+/// authenticated, the list must then contain `unauthenticated` too. Rules without `gather` have the
+/// same requirements.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -166,8 +167,8 @@ fn cause<'a>(
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // An export can be the cause only if the error is about an undefined value. Template variables
-    // such as `me.host` describe this host, so they are not affected by exports.
+    // Blame an export only if the template failed on an undefined value. Even then, no export is to
+    // blame if the value starts with `me.`, because such values describe this host.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

@@ -33,8 +33,8 @@ struct Hold {
     rule: Arc<FullRule>,
     drop: SuddenDrop,
     /// The exports that are currently in effect, if the rule has a `wait` setting. While this field
-    /// is `None`, the rule applies changes without waiting. It is `None` until all exports are
-    /// known, and again after the graph file or the site settings have changed.
+    /// is `None`, the rule applies changes without waiting. The field stays `None` until all
+    /// exports are known. A change to the graph file or the site settings resets it to `None`.
     settled: Option<Settled>,
 }
 
@@ -44,8 +44,8 @@ struct Hold {
 struct SuddenDrop {
     /// The baseline for detecting a drop: the most recent number of exports that was accepted.
     good: usize,
-    /// Set after a sudden drop. Until this time, the rule leaves its resources unchanged. After it,
-    /// the lower number of exports becomes the new baseline.
+    /// After a sudden drop, the time until which the rule leaves its resources unchanged. When that
+    /// time has passed, the lower number of exports becomes the new baseline.
     until: Option<Duration>,
     /// Whether an operator has allowed the drop with `quorate collect accept`.
     accepted: bool,
@@ -123,8 +123,8 @@ impl Holds {
     }
 
     /// Finds the rules that must not apply a change yet, because their `wait` time is still
-    /// running. Returns a map from the index of each such rule to the exports that it selected
-    /// before the change. The rule keeps using those exports for now.
+    /// running. Such a rule keeps using the exports that it selected before the change. The
+    /// returned map holds these exports, with the rule's index as the key.
     pub(super) fn waiting(
         &mut self,
         context: &Context<'_>,
@@ -251,8 +251,9 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
     }
 }
 
-/// Returns the resources that a rule applies now, so that they can take the place of its new
-/// candidates. Leaves out resources that are being removed or are no longer permitted.
+/// Lets a rule keep its current resources, for example after their exports have disappeared.
+/// Converts each resource that the rule applies now back into a [`Candidate`] for the next graph.
+/// Leaves out resources that are being removed or are no longer permitted.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
     let again = |one: &Collected| {
@@ -279,8 +280,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 /// Whether every host that exports this resource is barred. A host is barred if it is
 /// decommissioned, or if the export policy denies its export.
 ///
-/// The policy is checked against the export's name, but only the resource's name is known here. If
-/// the rule renames or gathers exports, the two names differ, so the policy is not checked.
+/// The policy check needs the name of the export, and this function uses the resource's name for
+/// that. The two names can differ if the rule renames or gathers exports. For such a rule, only
+/// decommissioned hosts count as barred.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -302,8 +304,8 @@ fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> boo
         })
 }
 
-/// Whether the rule in its current form could have made this resource. The rule may have been
-/// edited since it made the resource, for example to shorten its `allow` list.
+/// Whether the rule still permits a resource that it made earlier. The rule may have been edited
+/// since then, for example to shorten its `allow` list.
 pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool {
     let declared = &rule.declared;
     let fits = match &declared.gather {
@@ -317,9 +319,11 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 
 /// Implements `gone: freeze`: such a rule keeps a resource after its export has disappeared.
 ///
-/// An export can also be missing from `candidates` because it was rejected. Its resource is not
-/// kept if the reason is a forbidden path (XC04), a missing `allow` entry (XC06), or an exclusion
-/// such as by the export policy (XC14).
+/// An export can also be missing from `candidates` because it was rejected. The rule gives up the
+/// resource if the export was rejected for one of these reasons:
+/// - The path is forbidden (XC04).
+/// - The rule lacks an `allow` entry (XC06).
+/// - The export is excluded, for example by the export policy (XC14).
 pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {

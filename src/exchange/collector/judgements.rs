@@ -89,9 +89,9 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Sorts the exports by what the rules decided: selected, gathered or not applied. The
-    /// parameter `waiting` lists the rules that are delaying a change, each with its decisions from
-    /// before the change. For those rules, the earlier decisions are used.
+    /// Sorts the exports by what the rules decided: selected, gathered or not applied. A rule with
+    /// a `wait` setting may still be ignoring the latest changes. For such a rule, the function
+    /// uses the earlier decisions, which the caller passes in `waiting`.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -129,9 +129,10 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // An export that is excluded (XC14) must go into the list `held`, even if it is
-                // encrypted for other hosts. `hold::freeze` looks there to tell an excluded export
-                // from a withdrawn one. It keeps the resource only for the latter.
+                // An export that is encrypted for other hosts normally stays out of the list
+                // `held`. An excluded export (XC14) is the exception, because `hold::freeze` looks
+                // for it there. Otherwise, `freeze` would assume that the export was withdrawn, and
+                // would keep the resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

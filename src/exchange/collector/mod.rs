@@ -102,9 +102,8 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// The default is meant for exports that were read from a file. An export that is missing from
-    /// the file may still exist in the store. So the list does not count as complete, and the field
-    /// `now` is false.
+    /// The default is meant for exports that were read from a file. The store may have exports that
+    /// the file lacks. So the default does not claim that the exports are complete.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
@@ -131,9 +130,9 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector. The parameter `pending_removals` lists resources from before the agent
-    /// restarted that may need a removal. The collector removes each of them once its export is
-    /// withdrawn.
+    /// Creates a collector. The parameter `pending_removals` holds the removals that the agent
+    /// saved before it restarted. The collector carries out such a removal once the matching export
+    /// is withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -167,7 +166,7 @@ impl Collector {
 
     /// Whether this rule is holding back an update: the number of matching exports fell by more
     /// than its `max_drop` setting allows. The rule leaves its resources unchanged for now. An
-    /// operator can end this with `quorate collect accept`.
+    /// operator can release the update with `quorate collect accept`.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
     }
@@ -178,8 +177,8 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Tells the collector that this parsed graph file has the same content as the one that it last
-    /// processed. The collector then keeps its cached results.
+    /// Replaces the collector's parsed graph file with an identical copy, without discarding the
+    /// cached results. The caller must ensure that the content is the same.
     pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
         self.program = Arc::downgrade(program);
     }
@@ -382,8 +381,9 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // `removal::remove` may spare a resource if its export is in `held`. An export that is
-        // encrypted for another host must not have that effect, so add those exports only now.
+        // Add the exports that are encrypted for other hosts only now, after `removal::remove`. An
+        // entry in `held` can prevent the removal of a resource, and these exports must not prevent
+        // any removal.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

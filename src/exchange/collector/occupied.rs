@@ -30,8 +30,9 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// All objects that a resource with these fields manages. Finding them needs the built
-    /// resource. The parameter `built` is a cache that can save this work.
+    /// All objects that a resource with these fields manages. To learn the path, the function has
+    /// to construct the resource from the fields. It skips that step if the cache `built` already
+    /// holds the resource.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {

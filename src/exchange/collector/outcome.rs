@@ -91,8 +91,7 @@ pub struct HeldExport {
     pub id: ResourceId,
     /// The hosts that export it.
     pub from: Vec<HostName>,
-    /// The complete message for the user, in the form `CODE SUBJECT: TEXT`. Advice on what to do
-    /// and the ID of the rule may follow.
+    /// The message code that says why the export was not applied, such as XC01.
     pub code: ReasonCode,
     /// The reason. This is the whole line `CODE SUBJECT: TEXT[; ACTION][ (rule ID)]`.
     pub message: String,
@@ -108,8 +107,8 @@ impl HeldExport {
             // export can have been applied.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
             // XC12 means an unknown kind or an unknown record format. An export of an unknown kind
-            // was never applied. If the kind is known, an earlier version of the export may have
-            // had a format that this agent can read.
+            // was never applied. If the kind is known, only the format is new. This agent may then
+            // have applied an earlier version of the export.
             ReasonCode::Xc12 => kind::find(self.id.kind()).is_some(),
             _ => false,
         }
@@ -144,8 +143,8 @@ pub struct Collection {
     pub edges: Vec<EdgeSpec>,
     /// The exports that are not applied, sorted by kind and name.
     pub held: Vec<HeldExport>,
-    /// The messages from the field `held` and the warnings about rules. The list is sorted and
-    /// deduplicated.
+    /// All messages for the user, sorted and deduplicated. They include warnings about rules, and
+    /// the message of each export in the field `held`.
     pub messages: Vec<String>,
     /// Whether a problem, such as a conflict or a failed template, keeps some exports from being
     /// applied. If so, `purge` must not run, because it could remove the files of these exports.
@@ -155,8 +154,8 @@ pub struct Collection {
     /// The time at which the caller must run the next step, even if no input changes. The clock is
     /// the same as for the `now` argument of [`super::Collector::step`].
     pub next_look: Option<Duration>,
-    /// The removals to save for the next start of the agent. The restarted agent carries out a
-    /// removal only if no host exports the resource any more.
+    /// The removals to save for the next start of the agent. The restarted agent carries out such a
+    /// removal only if the matching export has disappeared.
     pub pending_removals: Vec<Collected>,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,

@@ -76,10 +76,11 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
     rules.full().filter(|rule| removes(&rule.declared))
 }
 
-/// Handles a resource that is in the running graph, but is no longer collected. Returns its
-/// replacement in the next graph: usually a removal, such as the file with `state: absent`. If it
-/// is too early to decide, returns the resource unchanged. `None` drops the resource from the graph
-/// without a removal.
+/// Handles a resource that is in the running graph, but is no longer collected. Returns what takes
+/// its place in the next graph:
+/// - Usually a resource that undoes it. For a file, that is the same path with `state: absent`.
+/// - The unchanged resource, if it is too early to decide.
+/// - `None`, if the resource leaves the graph without being undone.
 fn of_this_run(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -162,9 +163,9 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // Look for a rejected export that this resource may have come from. Compare only kind and host.
-    // The names may differ, because the rule can rename exports and may have been edited in the
-    // meantime.
+    // The export of this resource may still exist, but be rejected now. So search the rejected
+    // exports. Compare only kind and host. The names may differ, because the rule can rename
+    // exports and may have been edited in the meantime.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -173,7 +174,8 @@ fn removal(
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
             // The export still exists, but this host lacks the permission (`allow`) or the
-            // decryption key to apply it. That is no reason for a removal.
+            // decryption key to apply it. Stop managing the resource, and leave its file or other
+            // object in place.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
             // The export is now excluded for this host. Treat it like a withdrawn export.
             ReasonCode::Xc14 => {}
@@ -190,8 +192,8 @@ fn removal(
 /// as a file with `state: absent`. The restarted agent applies it if the matching export has
 /// disappeared.
 ///
-/// The list has a removal for each collected resource whose rule has `gone: remove`. It also keeps
-/// the unfinished removals from the previous list, the parameter `before`. There are two
+/// The list has a removal for each collected resource whose rule has `gone: remove`. The parameter
+/// `before` holds the previous list, whose unfinished removals are kept too. There are two
 /// exceptions:
 /// - This host's own exports are left out. They can be missing from the store after a restart,
 ///   until the agent publishes them again.

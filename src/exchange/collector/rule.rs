@@ -103,9 +103,9 @@ impl CompiledRule {
                 let text = format!("the path {} is outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // Normally, an export must not change the mode, owner or group of the rule's directory
-            // itself (see the next arm). But here the rule sets the path, so the exporting host
-            // cannot simply choose that directory as its target.
+            // The next arm keeps an export from changing the mode, owner or group of the directory
+            // `within` itself. Skip that check if the rule sets the path. The rule's author, not
+            // the exporting host, is then responsible for where the path points.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
@@ -119,9 +119,9 @@ impl CompiledRule {
 /// The names that the resource kinds use for their path field.
 const PLACES: [&str; 2] = ["path", "file"];
 
-/// The directory to which the rule confines its resources. The rule's setting `within` takes
-/// precedence, then its setting `into`. Without either, the directory is taken from the path
-/// template: `/srv/{{ name }}` gives `/srv/`.
+/// The directory to which the rule confines its resources. This is the value of `within` if the
+/// rule has that setting, or else the value of `into`. Without either, the directory is taken from
+/// the path template: `/srv/{{ name }}` gives `/srv/`.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));
@@ -303,9 +303,9 @@ fn make(
     }
     let mut fields = one.fields()?.clone();
     let dropped = keep(&said.take, &mut fields);
-    // Keep a second map with only those fields that the exporting host can influence. If such a
-    // field is risky, the rule must permit it in its `allow` list. A literal value that the rule
-    // sets itself is trusted.
+    // `given` tracks which of the fields the exporting host can influence. These fields are later
+    // checked for risky values, which the rule must permit in its `allow` list. A literal value
+    // that the rule sets itself is trusted.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;

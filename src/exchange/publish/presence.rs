@@ -1,7 +1,6 @@
 //! Decides whether this agent may publish under the name of its host. If two agents published under
-//! one name, they would overwrite each other's exports forever. So a newcomer waits while the name
-//! is in use. It takes over immediately only if the cluster has reassigned the name to the
-//! newcomer.
+//! one name, they would overwrite each other's exports forever. So a new agent waits while the name
+//! is in use. The exception is a name that the cluster has reassigned to the new agent.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
@@ -59,8 +58,8 @@ pub enum PresenceState {
     /// agent. This happens when a host is reinstalled, or when a snapshot is restored on a new
     /// machine.
     Inherited {
-        /// The predecessor's session ID. This agent adopts the ID, which keeps the old exports live
-        /// until they are replaced.
+        /// The predecessor's session ID. This agent continues under the same ID, so that the old
+        /// exports do not expire before they are replaced.
         session: String,
         /// The revision of the presence record.
         revision: i64,
@@ -82,8 +81,8 @@ pub enum PresenceState {
 /// Finds out who owns the host's presence record.
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
-/// has not published yet. A later publication by another process reveals that a copy of this agent
-/// is running.
+/// has not published yet. It serves to detect a second agent that runs on a copy of the state
+/// directory. Such an agent gives itself away by publishing after that revision.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,
@@ -112,7 +111,7 @@ pub fn standing(
 }
 
 /// Whether another process with the same state directory has published after this process's last
-/// write. If so, this process stops publishing. Otherwise the two processes would overwrite each
+/// write. In that case, this process stops publishing. If both continued, they would overwrite each
 /// other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);

@@ -54,7 +54,7 @@ pub struct Publisher {
     pub count: usize,
     /// The digest of the set of exports. The digest is used only for display.
     pub digest: String,
-    /// Each combination of channel and kind ("topic") in which the host has exports, as
+    /// The topics in which the host has exports. A topic is a pair of channel and kind, written as
     /// `CHANNEL/KIND`.
     pub slots: Vec<String>,
     /// For each topic, the checksum of the host's exports. `None` for older agents, which publish

@@ -7,7 +7,8 @@ use crate::exchange::{Address, ExportTopic};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::PREFIX;
 
-/// The key segment for export records. This segment, or one of those below, follows [`PREFIX`].
+/// The key segment for export records. Like the segments in the next constants, it comes directly
+/// after [`PREFIX`].
 const RECORD: &str = "x";
 /// The key segment for publisher records. A publisher record describes all exports of a host.
 const PUBLISHER: &str = "xo";

@@ -72,8 +72,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// Adds the large fields after they have been fetched (see [`Row::missing_body`]). If the fetch
-    /// failed, adds the reason instead.
+    /// Completes a row whose fields were too large for the record and had to be fetched separately
+    /// (see [`Row::missing_body`]). If the fetch failed, adds the reason instead.
     pub fn add_fields(&mut self, content: Content) {
         self.fields = content.open().map(json_fields);
         if let Some(fields) = &mut self.fields {
@@ -132,8 +132,9 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// An export can outlive its host's agent by a number of seconds. This set has an entry (host,
-    /// seconds) as long as that period has not run out.
+    /// An export can have a lifetime: it stays valid for that many seconds after its host's agent
+    /// has stopped. This set holds the lifetimes that have not run out, as pairs of host and
+    /// seconds.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

@@ -37,9 +37,9 @@ fn left<'a>(
 }
 
 /// Builds the operation that updates a host's summary of its exports (the publisher record) after a
-/// purge. The parameter `gone` holds the keys of the purged records. The operation comes with a
-/// condition, which checks that the summary has not changed in the meantime. Commit both together
-/// with the last removal.
+/// purge. The parameter `gone` holds the keys of the purged records. Also returns a condition,
+/// which checks that the summary has not changed in the meantime. Add the operation and the
+/// condition to the last transaction of the purge.
 ///
 /// Returns `None` if the host runs an older agent, which publishes no checksums.
 pub fn closing(

@@ -34,8 +34,8 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// Completes a record whose fields are too large for it and are stored separately (in a body).
-    /// The fields are filled in only if this host needs them and has already fetched them.
+    /// Fills in a record's large fields, which are stored separately (in a body). This happens only
+    /// if this host needs the fields and has already fetched them.
     pub(super) fn read(&self, mut known: StoredRecord) -> StoredRecord {
         let Some(body) = &known.body else { return known };
         let wanted = self.wanting.as_ref().is_some_and(|wanting| (wanting.0)(&known.export));

@@ -24,8 +24,8 @@ pub(super) struct StoredRecord {
     pub(super) body: Option<Body>,
     /// The names of the sealed (encrypted) fields, and the hosts that can decrypt these fields.
     pub(super) seal: Option<Seal>,
-    /// Whether the export's fields are stored separately, and this host needs them but has not
-    /// fetched them yet.
+    /// Whether this host still has to fetch the export's separately stored fields. False if the
+    /// host does not need them.
     pub(super) waits: bool,
 }
 
@@ -55,7 +55,8 @@ pub(super) struct Host {
     totals: BTreeMap<String, Total>,
     /// The number of records for each generation (version number of the host's export set).
     generations: BTreeMap<u64, usize>,
-    /// The addresses at which the fields `records` and `settled` may differ.
+    /// The exports that have changed in [`Self::records`], but have not been copied to
+    /// [`Self::settled`] yet.
     dirty: BTreeSet<Address>,
     /// The version of the host's exports that is in use: the last one that arrived completely.
     settled: BTreeMap<Address, StoredRecord>,
@@ -64,19 +65,20 @@ pub(super) struct Host {
     /// The lease for each export lifetime. A lifetime is the number of seconds for which exports
     /// stay live after the host has stopped.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
-    /// Whether the store has operator settings for this host, such as labels (the key `h/HOST`).
+    /// Whether the store has the key `h/HOST`, which holds operator settings such as the host's
+    /// labels.
     pub(super) informed: bool,
     pub(super) decommissioned: bool,
-    /// If true, the records that have arrived so far count as complete, without a check. The flag
-    /// is cleared when a record changes.
+    /// If true, the records that have arrived so far count as complete, even if they do not match
+    /// the host's checksums. The flag is cleared when a record changes.
     pub(super) accepted: bool,
     /// Whether the host's latest exports have arrived completely. See [`Self::is_complete`].
     pub(super) whole: bool,
-    /// The state of the host at the last update, such as whether it was online. This state decides
-    /// which exports have expired.
+    /// The state of the host, such as whether it was online, when [`Self::settle`] last ran. If the
+    /// state has changed since then, any of the host's exports may have expired or come back.
     shown: Shown,
-    /// The last result of [`Self::said`] that was added to [`Summary`]. It is subtracted again when
-    /// the host changes.
+    /// The checksum that this host currently contributes to the total in [`Summary`]. When the host
+    /// changes, this value is subtracted from the total, and the new checksum is added.
     pub(super) counted: Option<Sum>,
 }
 
@@ -137,8 +139,8 @@ impl Host {
         }
     }
 
-    /// Stops using the host's exports, except for the given topics. A topic is a pair of channel
-    /// and kind.
+    /// Stops using the host's exports, but keeps those that belong to one of the given topics. A
+    /// topic is a pair of channel and kind.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));

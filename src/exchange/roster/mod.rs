@@ -158,8 +158,8 @@ impl Roster {
         self.settle()
     }
 
-    /// The separately stored fields (bodies) that must still be fetched, by digest. Each entry also
-    /// names a host that has published the body.
+    /// The separately stored fields (bodies) that must still be fetched. The key of the map is the
+    /// body's digest. Each entry also names a host that has published the body.
     pub fn missing(&self) -> BTreeMap<String, (HostName, Body)> {
         let waiting = self.apart().filter(|(_, known)| known.waits);
         let named = waiting.filter_map(|(address, known)| {

@@ -150,9 +150,9 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Each record carries a version number (generation), here 1 to 4. Below, h1 and h2 announce the
-    // versions 1, 3 and 5 as complete, in that order. So all their records are accepted in the end,
-    // as in a real store.
+    // Each record carries a version number (generation) from 1 to 4. The roster uses a host's
+    // records only after the host has announced a version at least as high. Below, h1 and h2 end by
+    // announcing version 5, which covers all their records.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -224,9 +224,9 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// The exports that the roster currently offers, except those of h10. That host never announces a
-/// complete version of its exports. The roster therefore accepts the records of h10 only at moments
-/// when none of them is readable. Those moments depend on the order of the changes.
+/// The exports that the roster currently offers, except those of h10. In this test, h10 never
+/// announces that its exports are complete. For such a host, the roster's result depends on the
+/// order of the changes, so it cannot be compared.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()

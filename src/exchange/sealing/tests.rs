@@ -122,8 +122,9 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     assert_eq!(text(&legacy, "content").as_deref(), Some(SECRET));
 }
 
-/// Tests a removal in two steps. First, lb1 collects an encrypted file from web1. Next, web1
-/// publishes the list in the parameter `then` instead. Returns whether lb1 removes the file.
+/// Returns whether lb1 removes a collected file after the export changes. First, lb1 collects an
+/// encrypted file from web1. Next, web1 replaces that export with the exports in the parameter
+/// `then`.
 fn is_removed(then: &[WantedExport], key_then: u8, rest_of_rule: &str) -> bool {
     let rule =
         format!("rule: r, kind: file, within: /, gone: remove, allow: [remove]{rest_of_rule}");

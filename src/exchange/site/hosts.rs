@@ -156,8 +156,8 @@ pub struct SiteRecords {
     policy: bool,
 }
 
-/// A copy of the host settings and the export policy on disk. It lets the agent start while the
-/// store is unreachable. Each entry has a key, a value and a revision.
+/// An on-disk copy of the host settings and the export policy. The copy lets the agent start while
+/// the store is unreachable. Each entry has a key, a value and a revision.
 #[derive(Serialize, Deserialize)]
 struct CachedSite {
     v: u64,

@@ -113,8 +113,8 @@ impl Judge {
         }
     }
 
-    /// Whether a host may export at least some resources of this kind to this channel. Returns
-    /// `None` if no rule decides.
+    /// Whether a host may use this channel for exports of this kind at all. Returns `None` if no
+    /// rule decides.
     ///
     /// A rule can deny just a few resources, by name. Such a rule is skipped here, because other
     /// resources may still be allowed. [`Judge::ruling`] enforces it for each export.

@@ -1,5 +1,5 @@
-//! Computes the list from which each host's etcd permissions are derived. The list says which
-//! resource kinds the host may export to each channel (a namespace for exports).
+//! Lists which resource kinds each host may export, and to which channels. A channel is a namespace
+//! for exports. The host's etcd permissions are derived from this list.
 //!
 //! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. The
 //! list does not reflect restrictions on the names of exports.

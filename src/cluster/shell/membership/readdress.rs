@@ -1,6 +1,6 @@
 //! Updates the member list when this member's peer URLs have changed. A failed update is harmless,
-//! since this member's outgoing connections still work. Learners are skipped, since etcd does not
-//! update their URLs correctly.
+//! since this member's outgoing connections still work. No update is made if this member is a
+//! learner: etcd does not update a learner's URLs correctly.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;

@@ -60,8 +60,8 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
         let mut asked = std::pin::pin!(settle(agent));
         let answer = tokio::select! {
             answer = &mut asked => answer,
-            // The store request takes long to time out. A plain TCP connection shows much sooner
-            // why a seed is unreachable.
+            // If the seeds are unreachable, `settle` fails only after a long timeout. So try plain
+            // TCP connections meanwhile, to report the reason sooner.
             why = unreachable(agent) => {
                 tell.silent(why);
                 asked.await
@@ -98,8 +98,9 @@ fn known(agent: &Context) -> Vec<Url> {
 }
 
 /// Reads the cluster record, and checks that the state directory belongs to that cluster. A
-/// directory that has no cluster yet is assigned to this one. For that, the function saves
-/// quorate's cluster UUID, and etcd's cluster ID, token and timeouts.
+/// directory that has no cluster yet is assigned to this cluster. The function then saves the
+/// cluster's UUID in the directory. It also saves three etcd settings: the cluster ID, the token
+/// and the timeouts.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join the cluster",

@@ -8,8 +8,11 @@ use crate::cluster::records::keys::{ClusterRecord, PerHost};
 use crate::store::etcd::{Endpoints, EtcdStore};
 use crate::store::{Op, Store, Txn};
 
-/// Updates the cluster's keys, and returns the UUID that the data had before. After a restore from
-/// a snapshot, the parameter `other` holds the UUID and the token of the new cluster.
+/// Updates the records in the store after a recovery. Returns the cluster's UUID from before the
+/// update.
+///
+/// A restore creates a new cluster, with a new UUID and a new etcd cluster token. In that case,
+/// pass these two values in the parameter `other`.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,

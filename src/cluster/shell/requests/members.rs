@@ -59,9 +59,10 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // Suppose the first attempt delivers the command, but its response is lost. The receiving
-        // agent obeys and exits, which deletes its key. The retry then fails its condition, which
-        // requires that key. So a retried transaction counts as a success.
+        // A transaction that had to be sent again counts as a success, even if it was not applied.
+        // The first attempt may have delivered the command, with only the response lost. The target
+        // agent may then have obeyed and exited. The second attempt would fail in that case,
+        // because the transaction requires that agent to be running.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

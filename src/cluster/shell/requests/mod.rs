@@ -120,8 +120,9 @@ async fn records(agent: &Context) -> Option<Records> {
 /// Reads the state of the cluster that is needed to check a requested change. The controller
 /// publishes this state in the store, as an [`Explanation`].
 ///
-/// That record may say "no quorum" if it was written during an election. Since the store has just
-/// answered, such a record is outdated. The function then waits briefly for a newer one.
+/// A record that was written during an election may say "no quorum". But a successful read from the
+/// store proves that there is a quorum. So such a record is outdated, and the function waits
+/// briefly for a newer one.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {

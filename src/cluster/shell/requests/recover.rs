@@ -19,12 +19,12 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after the agent has stopped. It normally asks the other voters
-            // whether the quorum is lost. That is impossible with user-provided certificates,
-            // because they are not in the state directory.
+            // The recovery runs after this agent has stopped, and first asks the other voters
+            // whether the quorum is lost. To connect, it needs a certificate from the state
+            // directory. If the user provides the certificates, that directory has none.
             //
-            // The running agent has just made the same check. Naming this host in the field `from`
-            // makes the recovery skip it.
+            // In that case, rely on the check that `lost` has just made. Put this host into the
+            // field `from`, which lets the recovery proceed without asking the voters.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

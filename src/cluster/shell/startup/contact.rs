@@ -18,8 +18,9 @@ use crate::cluster::state_folder::StateIdentity;
 /// How long a restarting member waits for the other members to answer. The wait is short, because
 /// members without a quorum might not answer until this member runs.
 ///
-/// The wait must still be long enough to reach a healthy cluster on a slow network. This host could
-/// be a clone of a running member. Only the cluster's answer stops such a clone from starting etcd.
+/// But a healthy cluster must have time to answer, even on a slow network. Suppose this machine was
+/// cloned from a member that is still running. The agent learns that only from the cluster's
+/// answer. Without the answer, it would start a second etcd for the same member.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
@@ -42,11 +43,12 @@ pub(crate) struct Contacted {
     pub(crate) led: bool,
 }
 
-/// Rejects seeds that can never accept this host, gets this host's certificate, and contacts all
-/// known hosts.
+/// Contacts all known hosts at startup. Also gets this host's certificate, and checks for
+/// configuration errors that make the seeds unreachable.
 ///
-/// `cold` is true if this host is a member that restarts with its data. The wait for answers is
-/// then limited to [`COLD`]. The other members may have no quorum until this host starts etcd.
+/// `cold` is true if this host is a member that restarts with its data. The other members may then
+/// be unable to answer until this host's etcd restores the quorum. So the wait for answers is
+/// limited to [`COLD`].
 pub(crate) async fn make(
     rpc: &Rpc,
     known: &[String],

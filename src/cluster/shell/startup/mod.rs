@@ -39,8 +39,8 @@ const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
 /// the agent exits, since the failure would probably recur.
 const SETTLED: Duration = Duration::from_secs(60);
-/// How many [`AgentOrder`]s can be queued. Each of them makes the agent exit or restart, so a
-/// second one is rejected.
+/// The capacity of the queue for [`AgentOrder`]s. One place is enough, because every order makes
+/// the agent exit or restart. An order is rejected if the queue is full.
 const ORDERS: usize = 1;
 
 /// Starts this host's cluster tasks. Returns when all startup checks have passed, even if the
@@ -62,8 +62,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // Other hosts wait for this host if it creates the cluster or restarts as a member. It must
-    // then start quickly, so `etcd --version` runs at normal CPU priority instead of the lowest.
+    // `server` runs `etcd --version`, usually at the lowest CPU priority. Use normal priority if
+    // this host creates the cluster or restarts as a member, because other hosts are waiting for
+    // it.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -86,9 +87,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // An etcd that is too new for the existing data should not start. But check this only if the
-    // cluster has a leader. Without a leader, the other members may need this member for a quorum.
-    // Then start etcd in any case, and let etcd check the data itself.
+    // Do not start an etcd whose version is too far ahead of the version that wrote the data.
+    // Exception: if the cluster has no leader, the other members may need this member for a quorum.
+    // In that case, start etcd anyway and let it check the data itself.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
@@ -135,9 +136,10 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if a wrong name lookup would lead to a second cluster. Suppose the only seed
-/// is h1, but on h2 that name resolves to h2 itself. Then h2 has no seed left, and would create a
-/// cluster of its own.
+/// Rejects the start if a wrong name lookup would lead to a second cluster. A host ignores seeds
+/// that point to itself, and creates a cluster if no seed remains. Suppose the only seed of h2 is
+/// h1, but on h2 the name h1 resolves to h2. Without this check, h2 would create a cluster of its
+/// own.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -170,7 +172,8 @@ impl Server {
         }
     }
 
-    /// Returns a reason if this etcd is too new for the data that the previous etcd wrote.
+    /// Returns an error message if this etcd cannot use the existing data, because the upgrade
+    /// would skip a version.
     ///
     /// Downgrades are left for etcd to check. A downgrade works as long as some other member still
     /// runs the older version, and this function does not know the other members' versions.

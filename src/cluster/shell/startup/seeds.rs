@@ -46,8 +46,8 @@ pub(crate) struct Sorted {
     pub(crate) mistaken: Vec<Url>,
 }
 
-/// Resolves each seed and drops those that mean this host itself. The rest are split into the two
-/// lists of [`Sorted`].
+/// Resolves each seed and drops the seeds that correctly point to this host. The rest are split
+/// into the two lists of [`Sorted`].
 pub(crate) async fn sort(seeds: Vec<Url>, listen: &[SocketAddr], names: &Names) -> Sorted {
     let found = join_all(seeds.iter().map(addresses)).await;
     let mut sorted = Sorted::default();
@@ -81,9 +81,10 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
         listen.contains(at) || (listen.iter().any(everywhere) && is_here(at.ip()))
     };
     // Debian maps the host's own name to 127.0.1.1, even if etcd listens on another address. So a
-    // seed that resolves to 127.0.1.1 may mean this host. Other loopback addresses get no such
-    // exception, since they may come from a mistake. Dropping a seed wrongly could make this host
-    // create a second cluster.
+    // seed that resolves to 127.0.1.1 may be this host.
+    //
+    // Do not assume the same for other loopback addresses, which may come from a mistake. A host
+    // ignores seeds that point to itself, and without seeds it would create a second cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

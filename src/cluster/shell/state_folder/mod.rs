@@ -187,8 +187,9 @@ impl StateFolder {
     }
 
     /// Rejects the start of a standalone agent if the directory belongs to a cluster. In the
-    /// cluster, this host may have collected files from other hosts. A standalone agent sees no
-    /// exports of those hosts, so it would no longer recognise these files.
+    /// cluster, this host may have created files from the exports of other hosts. A standalone
+    /// agent cannot see those exports. It would treat the files as unmanaged, and `purge` could
+    /// delete them.
     ///
     /// # Errors
     /// The directory belongs to a cluster.
@@ -222,8 +223,8 @@ impl StateFolder {
         self.guard().clone()
     }
 
-    /// Changes the content of `identity.json`. If [`StateFolder::keep`] has been called, the change
-    /// is on disk when this function returns. Before that call, the change is only made in memory.
+    /// Changes the content of `identity.json`. Until [`StateFolder::keep`] has been called, changes
+    /// are made only in memory. Afterwards, each change is on disk when this function returns.
     ///
     /// # Errors
     /// The identity cannot be written. In that case, the copy in memory is not changed either.
@@ -274,9 +275,9 @@ impl StateFolder {
         let archive = self.path().join("archive");
         fs::create_dir_all(&archive)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Surplus archives are removed in this order: first those of failed joins, then the oldest.
-        // That way, failed joins never displace useful data. The timestamp makes the names sort by
-        // age.
+        // Only a few archives are kept. Archives from failed attempts to join are removed first,
+        // because the others are more useful. After that, the oldest are removed. The timestamp
+        // makes the names sort by age.
         let name = format!("{:012}.{:09}-{reason}", now.as_secs(), now.subsec_nanos());
         fs::rename(&data, archive.join(name))?;
         let all: Vec<PathBuf> =
@@ -460,8 +461,9 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Searches `root` for the state directory that this machine used before its host name changed. A
-/// directory is ignored if its agent was started with `--hostname`.
+/// Searches `root` for the state directory that this machine used before its host name changed.
+/// Ignores directories that were used with `--hostname`, since their names do not depend on the
+/// machine's host name.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {

@@ -9,12 +9,12 @@ use crate::cluster::shell::{now_seconds, state_folder};
 use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
 
-/// The files that belong to a cluster. A reset moves them into the archive. `identity.json` is only
-/// copied there, because it still has to say which host owns the directory.
+/// The files that belong to a cluster. A reset moves them into the archive. `identity.json` is
+/// copied instead of moved, because the original still has to say which host owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
-/// The files that come from working with other hosts, such as their exports and the certificates.
-/// If a reset left these files in place, this host would still trust all hosts of the old cluster.
+/// The files with data from or about other hosts, such as their exports and the certificates. If a
+/// reset left these files in place, this host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.

@@ -23,9 +23,9 @@ fn is_member(role: Role) -> bool {
     matches!(role, Role::Learner | Role::Voter)
 }
 
-/// Fetches the CA's key, and on a voter runs the server that issues certificates. Runs until this
-/// future is dropped. A learner needs the key too, because the learner may become the last
-/// surviving member.
+/// Fetches the CA's key. If this host is a voter, also runs the server that issues certificates.
+/// Runs until this future is dropped. A learner needs the key too, because the learner may become
+/// the last surviving member.
 pub(super) async fn hold(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     if status.wait_for(|status| is_member(status.role)).await.is_err() {
@@ -48,9 +48,9 @@ async fn take(agent: &Context) {
             tokio::time::sleep(AGAIN).await;
         }
     }
-    // An etcd member needs a certificate that contains the name `names::MEMBER`. Voters with an
-    // earlier quorate version issue certificates without that name. This host now has the CA's key,
-    // so it can replace such a certificate itself.
+    // An etcd member needs a certificate that contains the name `names::MEMBER`. That name is
+    // missing if the certificate came from a voter that runs an older quorate. This host now has
+    // the CA's key, so it can replace such a certificate itself.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
@@ -67,9 +67,10 @@ async fn take_again(agent: &Context) {
     }
 }
 
-/// Records the digest of this host's public key in the store. To revoke a host's certificates,
-/// quorate looks up the host's keys there. The issuing voter normally records the key, but this
-/// host may have issued its own certificate.
+/// Records the digest of this host's public key in the store. Without that record, the host's
+/// certificates could not be revoked. Normally, a voter writes the record when it issues a
+/// certificate. But a host that holds the CA's key may have issued its own certificate, so it
+/// writes the record itself.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()

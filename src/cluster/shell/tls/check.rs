@@ -126,8 +126,8 @@ pub(super) fn names_exactly(certificate: &CertificateDer<'_>, host: &str) -> boo
 }
 
 /// Whether the certificate has exactly one DNS name, and that name identifies `host`. An example is
-/// `h1.host.quorate`; see [`names::identity`]. The parameter may also name a deployer: a machine
-/// that deploys without running an agent.
+/// `h1.host.quorate`; see [`names::identity`]. `host` may also be a deployer: a machine that
+/// deploys without running an agent.
 pub(super) fn names_only(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let (name, parsed) = (names::identity(host), webpki::EndEntityCert::try_from(certificate));
     parsed.is_ok_and(|one| one.valid_dns_names().eq([name.as_str()]))

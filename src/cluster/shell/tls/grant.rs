@@ -52,13 +52,11 @@ impl Asker {
     /// issuer.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
         if names::of_deployer(host).is_some() {
-            // A deployer's certificate is for clients only, so the server name check below does not
-            // work for it. Require instead that the certificate has the deployer's name and no
-            // other.
+            // A deployer has a client certificate, which would fail the server name check below.
+            // Instead, require that the deployer's name is the only name in the certificate.
             //
-            // The "no other" matters because an earlier quorate version lets a host request a
-            // deployer's name for its own certificate. That certificate also contains the host's
-            // names, so it is rejected here.
+            // It must be the only name, because older quorate versions allowed a host to add a
+            // deployer's name to the host's own certificate. Such a certificate must not pass here.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -82,9 +80,9 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address that `name` resolves to. For a connection from
-    /// this machine, any address of the machine counts. Agents on one machine share all its
-    /// addresses, so the source address cannot tell them apart.
+    /// Whether the connection comes from an address that `name` resolves to. If the connection
+    /// comes from this machine, `name` may resolve to any address of this machine. Agents on one
+    /// machine share all its addresses, so the source address cannot tell them apart.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],

@@ -36,8 +36,8 @@ pub(super) enum Failed {
     Refused(TlsError),
 }
 
-/// Sends a request to a join port. The last parameter pairs the TLS configuration with a phrase
-/// that describes the trusted CAs in error messages.
+/// Sends a request to a join port. `with` holds the TLS configuration and a phrase for error
+/// messages. The phrase says where the trusted CAs come from, for example "the join token".
 pub(super) async fn post<T: DeserializeOwned>(
     at: &Url,
     path: &str,

@@ -42,8 +42,9 @@ pub async fn mint(
 
 /// Creates a token for joining or for deploying.
 ///
-/// A host normally cannot get a certificate for a DNS name or address of another running host. The
-/// token lifts this restriction for the names and addresses in the parameter `shared`.
+/// The parameter `shared` lists DNS names and addresses that several hosts may use. A host with
+/// this token can get them into its certificate even if another running host already uses them.
+/// Normally, such a request is rejected.
 pub(in crate::cluster::shell) async fn mint_shared(
     store: &dyn Store,
     state: &Path,

@@ -118,8 +118,8 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
 /// Requests a certificate that marks this host as an etcd member. Runs before etcd starts.
 ///
 /// If the answering voter runs an older quorate, this host gets an ordinary host certificate
-/// instead. That is enough, because members accept ordinary certificates while such a voter
-/// remains.
+/// instead. That is enough: members accept ordinary certificates as long as any voter runs an older
+/// quorate.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -140,9 +140,12 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Restricts the local etcd's peer port: from etcd's next start, a peer must present a member
-/// certificate. First waits until the store has the public key of every member. That shows that all
-/// members run a quorate version that requests such a certificate.
+/// Closes the local etcd's peer port to non-members, as soon as that is safe. From etcd's next
+/// start, a peer must then present a member certificate.
+///
+/// Older quorate versions never request a member certificate, and would be locked out. Those
+/// versions also do not write their public key to the store. So this function first waits until the
+/// store has the public key of every member.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -157,9 +160,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Also wait until no host runs an older quorate. Such a host reports no public key and
-            // never requests a member certificate. With the peer port restricted, it would be
-            // unable to become a member.
+            // Check all hosts, not only the current members, since a host may become a member
+            // later. A host without a public key in its record runs an older quorate. That version
+            // never requests a member certificate, so requiring one would lock the host out.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

@@ -168,8 +168,8 @@ fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
 pub(super) fn issuer(material: &Material) -> Result<String, String> {
     let issued = |one: &(String, String)| {
         let alone = Material { authority: one.1.clone(), own: material.own.clone() };
-        // rustls checks the issuer first, so a wrong issuer is reported even if the name is wrong
-        // too. Any host name therefore works here.
+        // Only the issuer matters here, so "localhost" is just a placeholder. rustls checks the
+        // issuer before the host name, so a wrong host name cannot hide a wrong issuer.
         !matches!(
             alone.check("localhost", now_seconds()),
             Err(check::Fault::Issuer | check::Fault::Other(_))
@@ -192,9 +192,10 @@ impl Credentials {
 
     /// Adds these CAs to the file that lists the replaced CAs.
     ///
-    /// Suppose the agent restarts with its original join token, which refers to the old CA. The
-    /// agent sees that a different CA issued its certificate. Without the file, it would conclude
-    /// that the token's CA is the newer of the two, and would discard a good certificate.
+    /// The list is needed when the agent restarts. The agent compares the CA in its join token with
+    /// the issuer of its certificate. If they differ, the agent assumes that the token is newer and
+    /// discards the certificate. The list prevents this for an old token, whose CA has been
+    /// replaced.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();

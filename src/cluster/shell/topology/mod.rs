@@ -110,8 +110,9 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
-        // After a failed watch, start the next watch only once a read succeeds. The store may be
-        // rejecting this host. A read then fails immediately, whereas a watch would keep retrying.
+        // If the last watch failed, the store may be rejecting this host. So test the store with a
+        // read before watching again. A rejected read fails immediately, whereas a rejected watch
+        // would keep sending requests.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {

@@ -30,8 +30,9 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// A status up to this age counts as current.
 const MOMENT: Duration = Duration::from_millis(200);
-/// The number of consecutive probes that must miss this host in etcd's member list. Only then does
-/// the agent assume that it was removed, because a single list may be outdated.
+/// The agent concludes that this host was removed from the cluster after this many probes in a row
+/// have not found the host in etcd's member list. One probe is not enough, because a list may be
+/// outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.
@@ -41,8 +42,8 @@ pub(in crate::cluster::shell) enum NextLook {
     None,
     /// Within a second.
     Soon,
-    /// Not until the store changes, somebody asks for the status, or a long timeout expires. Holds
-    /// the time of the last probe.
+    /// The next probe waits until the store changes, somebody asks for the status, or a long
+    /// timeout expires. The value is the time of the last probe.
     Rests(Instant),
 }
 
@@ -154,9 +155,9 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Whether this host's member was removed from the cluster while the local etcd still waits for a
-/// leader. This happens if all other members have changed their addresses. The local etcd then
-/// cannot reach any of them, and never learns of its removal.
+/// Whether this host's member was removed from the cluster without the local etcd noticing. Suppose
+/// all other members have changed their addresses. The local etcd then cannot reach any of them. It
+/// would never learn of a removal, and would wait for a leader forever.
 ///
 /// Any one voter may lag and return an old member list. So a quorum of voters must confirm the
 /// removal: every quorum includes a voter that knows the latest change.

@@ -60,11 +60,12 @@ pub struct StoredExports {
     pub publisher: Option<Publisher>,
     /// All records, including records from earlier agent processes and from other graph files.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// Large fields are stored outside their record, as a body that is split into pieces. This map
-    /// gives the numbers of the stored pieces for each body, by the body's digest.
+    /// Large fields are stored outside their record, as a body that is split into pieces. Maps the
+    /// digest of each body to the indexes of the pieces that are in the store.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// A lifetime is the number of seconds for which exports stay live after the host has gone
-    /// offline. This set holds each lifetime whose key is still in the store.
+    /// An export can have a lifetime: it stays valid for that many seconds after the host has gone
+    /// offline. The store has one expiring key for each lifetime in use. This set lists the
+    /// lifetimes, in seconds, for which that key still exists.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -251,8 +252,8 @@ fn bad_name(name: &str) -> Option<String> {
 /// The operations on records.
 #[derive(Default)]
 pub(super) struct RecordChanges {
-    /// Writes for fields that are too large for their record. Each operation stores one missing
-    /// piece of these fields.
+    /// The operations that store large fields outside their record. Each operation writes one piece
+    /// that the store does not have yet.
     bodies: Vec<Op>,
     puts: Vec<Op>,
     deletes: Vec<Op>,
@@ -319,12 +320,12 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether the store already has an equal record, so that no write is needed. The stored record
-    /// may be left over from an interrupted publication.
+    /// Whether the store already has an equal record, so that no write is needed.
     ///
-    /// Each publication has a version number, the generation. A record with a higher generation
-    /// than this publication must be written again. Otherwise, other hosts would take the record
-    /// for part of an unfinished publication, and would keep waiting.
+    /// Each record carries the version number (generation) of the publication that wrote it. An
+    /// interrupted publication can leave a record with a higher number than this publication uses.
+    /// Such a record must be written again with the current number. If it kept the higher number,
+    /// other hosts would wait for the interrupted publication to finish.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -370,9 +371,10 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Builds a write that replaces the record at `key` with an empty one. The empty record has the
-    /// new version number (generation), which shows other hosts that a publication is in progress.
-    /// Pass only a key that the same publication deletes at its end.
+    /// Builds a write that signals to other hosts that a publication is in progress. The write
+    /// replaces the record at `key` with an empty record that has the new version number
+    /// (generation). This destroys the old record, so pass only a key that is about to be deleted
+    /// anyway.
     fn marker(&self, key: &str) -> Op {
         let kind = match keys::parse(key) {
             Some(keys::Key::Record(address)) => address.kind,
@@ -461,8 +463,9 @@ impl Writer<'_> {
         ops.chunks(OPS_MAX).map(|ops| Txn { when: Vec::new(), then: ops.to_vec() }).collect()
     }
 
-    /// Packs the operations from [`Self::pieces`] into transactions. No host reads these pieces
-    /// until a record refers to them.
+    /// Packs the writes for large fields (see [`Self::pieces`]) into transactions of their own.
+    /// These transactions can safely be committed early: other hosts read the data only once an
+    /// export record refers to it.
     pub(crate) fn alone(&self, mut ops: Vec<Op>, me: &HostName) -> Vec<Txn> {
         // Write each key only once: two exports may have the same large fields.
         let mut seen = BTreeSet::new();
@@ -488,10 +491,12 @@ fn texts(value: &Value) -> usize {
     }
 }
 
-/// Splits the operations into transactions. Other hosts must keep using the previous exports until
-/// the last transaction arrives. They do so as soon as they see a record with the next version
-/// number (generation). So the first transaction always writes such a record, even if the change
-/// only deletes.
+/// Splits the operations into transactions.
+///
+/// Other hosts must not apply a half-finished change. When they see a record with the next version
+/// number (generation), they wait for the last transaction. So the first transaction must write
+/// such a record. If the change consists only of deletions, this function adds a write for that
+/// purpose.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -22,7 +22,7 @@ use crate::spec::{Fields, HostSelector, Value};
 
 /// The basic format version. Publisher records and presence records always use it. An export record
 /// uses it unless the export needs a newer feature, such as a list of recipients. An older agent
-/// skips a record with a higher version, instead of applying it and ignoring the feature.
+/// would ignore that feature. The higher version makes such an agent skip the whole record.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
@@ -70,8 +70,8 @@ pub struct Decoded {
     pub digest: Option<String>,
     /// The export's fields, or the reason why they cannot be read.
     pub content: Content,
-    /// Set if the fields are too large for the record and are stored separately. The field
-    /// `content` is then known only after they have been fetched.
+    /// Set if the export's data is too large for the record and is stored separately. In that case,
+    /// [`Self::content`] is known only after the data has been fetched.
     pub body: Option<Body>,
     /// Says which fields are encrypted, and for which hosts.
     pub seal: Option<Seal>,
@@ -159,8 +159,8 @@ pub fn encode(kind: &str, record: &Record) -> Vec<u8> {
     written(kind, record, None)
 }
 
-/// Like [`encode`], but leaves the fields out of the record. Returns the encoded record, the
-/// reference that it holds instead of the fields, and the encoded fields.
+/// Like [`encode`], but leaves the fields out of the record. The record holds a reference to them
+/// instead. Returns the encoded record, that reference, and the encoded fields.
 pub fn encode_apart(kind: &str, record: &Record) -> (Vec<u8>, Body, Vec<u8>) {
     let bytes = json(&wire_fields(&record.fields));
     let body = Body { digest: sha256(&bytes), size: bytes.len() };
@@ -484,8 +484,7 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
 /// The field name under which the ciphertext of all sealed fields is stored. The name cannot
 /// collide with a real field of any resource kind.
 pub const SEALED: &str = "(sealed)";
-/// The maximum number of hosts that can decrypt one export. An export's list of recipients has the
-/// same limit.
+/// The maximum number of hosts that can decrypt one export.
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
