@@ -58,11 +58,12 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// Whether the graph is complete. False if an export cannot be applied now, but may have been
-    /// applied earlier. The agent must not touch anything that was created from such an export.
+    /// Whether the graph is complete. False if a problem, such as a conflict, keeps an export out
+    /// of the graph. An earlier run may have created files from that export, and the agent must
+    /// leave those files alone.
     pub(crate) is_whole: bool,
-    /// True if the previous graph was reused, with at most new field values in collected resources.
-    /// The graph file is then unchanged, and so are the exports that it declares.
+    /// True if the planner reused the previous graph. Only the field values of collected resources
+    /// may have changed. The graph file and the exports that it declares are the same as before.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
@@ -98,8 +99,8 @@ pub(crate) struct Planner {
 /// The input from which the last graph was computed. The exports are not stored here.
 #[derive(Clone)]
 struct MadeOf {
-    /// The parsed graph file. With a strong pointer here, the `Program` would be shared, and each
-    /// edit would have to copy it.
+    /// The parsed graph file. The pointer is weak, so that the agent can update the `Program` in
+    /// place when the file is edited. A second `Arc` would force the agent to copy the `Program`.
     program: Weak<Program>,
     me: ThisHost,
     site: Arc<Site>,
@@ -125,8 +126,8 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner. Pass the list that the agent saved from [`Plan::pending_removals`] before
-    /// it restarted. Each listed resource is removed once its export has been withdrawn.
+    /// Creates a planner. After a restart, pass the saved copy of [`Plan::pending_removals`]. Each
+    /// resource in that list is removed once its export has been withdrawn.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -147,9 +148,8 @@ impl Planner {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
-            // Check for duplicate resources before evaluating the collect rules. Evaluating updates
-            // each rule's state, such as its timers, and a rejected program must not change that
-            // state.
+            // Check for duplicate resources first. The collect rules change their state, such as
+            // timers, when they are evaluated. A rejected program must not cause such a change.
             declared_twice(&program.on_host(me))?;
         }
         let removed = std::mem::take(&mut self.removed);
@@ -248,8 +248,8 @@ impl Planner {
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
 
-    /// Makes the planner treat `program` as the program of the last plan. Both must have the same
-    /// content.
+    /// Informs the planner that the program of its last plan has moved to a new address. The
+    /// planner recognizes a program by its address. The content must be unchanged.
     pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
         self.collector.program_is_now(program);
         if let Some(of) = &mut self.made_of {
@@ -257,9 +257,11 @@ impl Planner {
         }
     }
 
-    /// Accepts the loss of many exports at once. If more exports disappear than a rule's `max_drop`
-    /// allows, the rule keeps its previous exports. After this call, the next plan uses the
-    /// remaining exports instead. Returns whether the rule was keeping its previous exports.
+    /// Lets a collect rule continue after it has lost too many exports.
+    ///
+    /// If a rule loses more exports than its `max_drop` allows, the rule ignores the loss and keeps
+    /// its last set of exports. After this call, the next plan uses the current exports again.
+    /// Returns whether the rule was keeping its last set.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -271,8 +273,8 @@ impl Planner {
         &self.collected
     }
 
-    /// When [`Planner::step`] must be called again at the latest, even with unchanged input. Uses
-    /// the same clock as that method.
+    /// The deadline for the next call of [`Planner::step`]. That call is needed even if the input
+    /// is unchanged. The deadline uses the same clock as that method.
     pub(crate) fn next_look(&self) -> Option<Duration> {
         self.next_look
     }
@@ -343,8 +345,8 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. The parser has already reported such
-/// duplicates, except where a declaration has the key `hosts`.
+/// Reports resources that are declared twice on this host. Only duplicates that involve the key
+/// `hosts` can get this far, because the parser reports all others.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {
         return Ok(());

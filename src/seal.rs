@@ -48,7 +48,7 @@ pub struct PrivateKey {
 /// Sealed data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedData {
-    /// The key that decrypts `bytes`, itself encrypted separately for each host.
+    /// For each host, an encrypted copy of the key that decrypts `bytes`.
     pub keys: BTreeMap<String, Vec<u8>>,
     /// The encrypted data.
     pub bytes: Vec<u8>,

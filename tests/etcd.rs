@@ -369,8 +369,8 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let took = full.elapsed();
     println!("full after {puts} writes, writable again after {took:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Wait longer than the lease of a host name lasts. The names survive only if the agents still
-    // refresh their leases.
+    // Each host name is held by a lease. Wait long enough for an unrefreshed lease to expire. The
+    // names survive only if the agents still refresh their leases.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));

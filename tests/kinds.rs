@@ -46,8 +46,8 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     site.write("site.yaml", WATCHING);
     nix::unistd::mkfifo(&site.path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    // The call to `open` returns only when the `watchcmd` has opened the other end of the pipe.
-    // From then on, the watch is active.
+    // Opening the pipe for writing blocks until the `watchcmd` has the other end open. From then
+    // on, the watch is active.
     let open = || std::fs::OpenOptions::new().write(true).open(site.path("pipe")).unwrap();
     let mut pipe = open();
     wait_for(5, "the exec runs at the start", || runs(&site, 1));

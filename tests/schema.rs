@@ -1,7 +1,8 @@
 //! Checks every graph file of the repository against the JSON Schema that `quorate schema` prints.
 //!
 //! Like an editor, the test decides the type of each value by the rules of YAML 1.2. The validator
-//! panics if the schema has a keyword that it does not implement, so no rule is silently ignored.
+//! implements only some schema keywords. It panics on any other keyword, so that it cannot silently
+//! skip a part of the schema.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -80,9 +80,9 @@ fn processor() -> Duration {
     Duration::from_micros(time.num_microseconds().unsigned_abs())
 }
 
-/// A grammar for random templates. Each entry has a symbol such as `S`, a count, and the texts that
-/// can replace the symbol. These texts may contain further symbols. The count says how many of the
-/// first texts are still allowed at the depth limit.
+/// A grammar for random templates. Each entry has a symbol such as `S`, a number n, and the texts
+/// that can replace the symbol. These texts may contain further symbols, which are replaced in
+/// turn. To end this recursion, only the first n texts are used beyond a certain depth.
 const GRAMMAR: &[(char, usize, &[&str])] = &[
     (
         'S',

@@ -61,8 +61,8 @@ impl ConfinedPath<'_> {
         }
         match directory.strip_prefix(within) {
             Ok(rest) => beneath(directory::directory(within)?, within, rest),
-            // The directory lies above the confinement directory. The exporting host has no
-            // influence on such a path, so open it without confinement.
+            // The parameter `directory` is an ancestor of `within`. The exporting host has no
+            // influence on that part of the path, so open the directory without confinement.
             Err(_) if within.starts_with(directory) => directory::directory(directory),
             Err(_) => Err(outside(within, None)),
         }

@@ -110,9 +110,10 @@ enum Asked {
 }
 
 impl OpenDirectories {
-    /// Creates an empty cache for one thread. The parameter `turns` holds one lock for each
-    /// directory, shared by all threads. A thread takes the lock before it modifies the cached
-    /// directory.
+    /// Creates an empty cache of open directories for one thread.
+    ///
+    /// The parameter `turns` holds the locks that keep two threads from modifying the same
+    /// directory at the same time. Pass the same `turns` for every thread.
     ///
     /// Use `OpenDirectories::default()` to work without a cache and without locks.
     pub fn keeping(turns: &DirectoryTurns) -> Self {
@@ -122,8 +123,9 @@ impl OpenDirectories {
         })))
     }
 
-    /// Waits for the lock on the cached directory. The calling thread keeps the lock while the
-    /// directory is cached. So the next resources in the same directory need not wait again.
+    /// Locks the directory that is in the cache, waiting for other threads if necessary. The lock
+    /// is held until the directory leaves the cache. So the next resources in the same directory
+    /// need not wait again.
     pub(super) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()
@@ -217,8 +219,8 @@ pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
 
-/// Opens a file for reading. Follows only trusted symbolic links (see [`counts`]), even if the link
-/// is the last part of the path.
+/// Opens a file for reading. Each symbolic link on the way must be trusted (see [`counts`]). This
+/// includes a link in the last part of the path.
 pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
@@ -308,8 +310,11 @@ pub(super) fn link_at(
     Ok(Some(target))
 }
 
-/// Whether a symbolic link can be trusted. The link must belong to root or to the agent's user.
-/// Alternatively, its directory must belong to one of them and be writable only by the owner.
+/// Whether a symbolic link can be trusted. One of these conditions is enough:
+///
+/// - The link belongs to root or to the agent's user.
+/// - The link's directory belongs to root or to the agent's user, and only the owner can write to
+///   that directory.
 fn counts(link: &FileStat, directory: &FileStat, us: u32) -> bool {
     let ours = |owner: u32| owner == 0 || owner == us;
     ours(link.st_uid) || (ours(directory.st_uid) && directory.st_mode & OTHERS_WRITE == 0)
@@ -421,8 +426,9 @@ pub(super) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
     openat(dir, ".", flags, mode).map(File::from).ok()
 }
 
-/// Resolves the symbolic links in a path one by one. The result has one path for each resolved
-/// link. A caller that watches `path` must also watch all returned paths.
+/// Resolves the symbolic links in `path` one by one, and returns the whole path after each step.
+/// For example, if `/a` links to `/b`, and `/b` links to `/c`, then `/a/f` gives `/b/f` and `/c/f`.
+/// A caller that watches `path` must watch these results too.
 pub(crate) fn led_to(path: &Path) -> Vec<PathBuf> {
     let (mut all, mut path) = (Vec::new(), path.to_path_buf());
     while all.len() < LINKS_MAX {

@@ -162,9 +162,9 @@ enum Tried {
     Done(Outcome),
     /// The store rejected the write, because the key changed after the read.
     ///
-    /// A write is sent again if its answer is lost. The first request may then have changed the
-    /// key, so that the second is rejected. If the write was sent more than once, this variant
-    /// holds a description of the write.
+    /// This run itself may have changed the key. If the answer to a write is lost, the write is
+    /// sent again, and the store may reject the repeat. So after a repeated write, this variant
+    /// holds a description of the change, which the run may have to report.
     Refused(Option<String>),
 }
 
@@ -212,9 +212,9 @@ impl Kv {
         let mut unsure = None;
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
-                // The key already has the wanted value, possibly because of this run. Suppose the
-                // previous attempt wrote the key, but the answer was lost. The write was sent again
-                // and rejected. Then `unsure` is set, and the run reports a change.
+                // The key has the wanted value, but this run may have written that value itself.
+                // `unsure` is set if the previous attempt may have succeeded although its answer
+                // was lost (see `Tried::Refused`). In that case, report a change.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }

@@ -22,9 +22,9 @@ pub enum Aspect {
 pub struct Conflict {
     /// Name of the setting.
     pub about: &'static str,
-    /// False if the conflict is only possible. Suppose one resource copies a file, and another adds
-    /// a line to the copy. They conflict only if the original lacks that line, which is not known
-    /// yet.
+    /// True if the resources definitely conflict, and false if they might. Suppose one resource
+    /// copies a file, and another adds a line to the copy. They conflict only if the original lacks
+    /// that line, which is not known yet.
     pub certain: bool,
 }
 

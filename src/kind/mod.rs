@@ -168,9 +168,9 @@ impl Kind {
         self.sends
     }
 
-    /// The fields that say where a resource acts, such as `path`. The agent derives access rights
-    /// and automatic edges from these fields before any resource runs. Values from `recv` arrive
-    /// only after the sender has run, so `recv` cannot set these fields.
+    /// The fields that say where a resource acts, such as `path`. These fields cannot be set with
+    /// `recv`, because received values arrive too late. The agent needs the fields before any
+    /// resource runs, to derive access rights and automatic edges.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
@@ -199,19 +199,19 @@ impl Kind {
         (self.inverse)(fields)
     }
 
-    /// Identifies what the resource manages, if that is not a whole file or directory. Examples are
-    /// a store key and one line of a file. Otherwise returns `None`, and [`Resource::hints`] gives
-    /// the path.
+    /// Identifies what the resource manages, such as a store key or one line of a file. Returns
+    /// `None` for a whole file or directory, whose path is available from [`Resource::hints`].
     ///
-    /// The result shows whether two resources manage the same thing. A host that cleans up after a
-    /// withdrawn export must not remove anything that another resource still manages.
+    /// When an export is withdrawn, the collecting host may remove what the export created. The
+    /// host first compares these results, so that it spares anything that another resource still
+    /// manages.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
 
-    /// Names the file or store key that the resource writes to. Two resources are checked for
-    /// conflicts if this name is equal. For example, all `line` resources of one file return the
-    /// path of that file.
+    /// Names the file or store key that the resource writes to. Resources that return the same name
+    /// are checked for conflicts with each other. For example, all `line` resources of one file
+    /// return the path of that file.
     pub fn keeps(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.keeps)(id, fields)
     }
@@ -221,9 +221,9 @@ impl Kind {
         (self.aspects)(id, fields)
     }
 
-    /// Advice to show if the resource has to repair its object again and again. The advice blames
-    /// another program or host. `None` if repeated repairs can be normal for this resource, as for
-    /// a copy of a frequently updated file.
+    /// A hint for the user if something keeps undoing the resource's changes. The hint names the
+    /// likely cause: another program or host. Returns `None` if frequent changes can be normal for
+    /// this resource, as for a copy of a file that is often updated.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -315,9 +315,8 @@ pub struct Context {
     pub mover: MoveAnnouncer,
     /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
-    /// If set, the resource's path must stay inside this directory, which is normalized and
-    /// absolute. It confines a collected resource, because the exporting host can influence that
-    /// resource's path.
+    /// The directory that the resource's path must stay inside, as a normalized absolute path.
+    /// Collected resources get this limit, because the exporting host can influence their paths.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
@@ -406,16 +405,17 @@ impl PathsInGraph {
         PathsInGraph { whole, ..self }
     }
 
-    /// Sets whether an unlisted path is certainly unmanaged. Pass false if the state directory was
-    /// lost or `--collect` was omitted. Files that this host collected earlier may then be missing
-    /// from the list.
+    /// Sets whether the graph is known to name all files that this host collected earlier. Such
+    /// files can be missing from the graph if the state directory was lost or `--collect` was
+    /// omitted. Pass false in those cases.
     #[must_use]
     pub fn as_sure(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether an unlisted path is certainly unmanaged (see [`PathsInGraph::as_sure`]). While this
-    /// is false, a directory with `purge` keeps the files that existed before the first purge.
+    /// Whether the graph is known to name all files that this host collected earlier (see
+    /// [`PathsInGraph::as_sure`]). While this is false, `purge` spares the files that it found on
+    /// its first run, and removes only files that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }

@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// exist would pile up.
 const ANNOUNCED_MAX: usize = 1024;
 
-/// The temporary files that the agent has renamed, until the inotify event for each rename arrives.
-/// Clones share the list.
+/// A list of the temporary files that the agent itself has renamed. Each file stays on the list
+/// until the inotify event for its rename arrives. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub struct OwnMoves(Arc<Mutex<HashMap<OsString, u64>>>);
 

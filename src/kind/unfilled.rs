@@ -20,8 +20,8 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why })
 }
 
-/// Like [`unfilled`], but for a value that the sender is unable to send. The last parameter gives
-/// the reason.
+/// Creates the substitute for a resource whose `recv` value cannot be sent. The parameter `why`
+/// gives the reason. The other parameters are as for [`unfilled`].
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     Arc::new(Unfilled { why: format!("`{field}` comes from {from}, whose `{key}` {why}") })
 }

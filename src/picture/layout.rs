@@ -3,9 +3,10 @@
 
 use std::ops::Range;
 
-/// The maximum number of bends in all edges together. An edge bends in each column that it crosses,
-/// so that it passes between the boxes. Thousands of edges that each cross thousands of columns
-/// would need millions of bends. A graph that exceeds the limit is drawn with straight edges.
+/// The maximum number of bends in all edges together. A larger graph is drawn with straight edges.
+///
+/// The picture shows resources as boxes in columns. To pass between the boxes, an edge bends in
+/// each column that it crosses. A huge graph would thus need millions of bends.
 const BENDS_MAX: usize = 20_000;
 
 /// The number of sweeps over all columns, forwards and backwards. Each sweep sorts the boxes of a

@@ -72,7 +72,7 @@ pub struct ReceiveSpec {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CollectRule {
     /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind.
-    /// Despite its name, `pattern` matches nothing: it sets the target directory of a `file`.
+    /// Despite its name, `pattern` is not a filter: it sets the target directory of a `file`.
     Legacy {
         /// The resource kind that the rule selects.
         kind: String,

@@ -15,7 +15,7 @@ use crate::ident::ResourceId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullRule {
     /// The name by which messages and other rules refer to this rule. It is set with the key
-    /// `rule`. An unnamed rule is called after its position, such as `collect[2]`.
+    /// `rule`. The default name gives the rule's position, such as `collect[2]`.
     pub id: Arc<str>,
     /// The hosts that use the rule. `None` means all hosts.
     pub hosts: Option<HostSelector>,
@@ -363,8 +363,8 @@ static READY: LazyLock<Arc<Terms>> =
     LazyLock::new(|| Arc::new(Terms { when_ready: true, ..Terms::default() }));
 
 impl Terms {
-    /// The export settings for a resource whose name starts with `@@` (export only). All callers
-    /// share one copy.
+    /// The settings for exporting a resource whose name starts with `@@`. Such a resource does not
+    /// run on this host. All callers share one copy of the settings.
     pub fn usual() -> Arc<Terms> {
         Arc::clone(&USUAL)
     }

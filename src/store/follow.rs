@@ -50,8 +50,9 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// The keys and the revision that the events so far have reported. After an interruption, they are
-/// compared with the store, so that only the missed changes are sent.
+/// What the receiver of the events knows so far: the existing keys and the latest revision. After
+/// an interruption, the follower compares this state with the store, and sends only the missed
+/// changes.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
@@ -87,9 +88,9 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The watch fell behind, but the store works, so send no `Lost` event. The pause
-                // below applies here too. Otherwise a reader that is always too slow would cause a
-                // tight loop that reads all entries.
+                // The watch fell behind, so all entries must be read again. The store works, so
+                // send no `Lost` event. But still pause below: if the watch kept falling behind,
+                // this loop would reread all entries nonstop.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };

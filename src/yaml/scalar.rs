@@ -213,8 +213,8 @@ fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     (sink.mark() == before).then_some(Value::Map(values))
 }
 
-/// Reads a text inside a list or map. For a whole field, null selects the default value. An item
-/// has no default, so null is an error here.
+/// Reads a text inside a list or map. Null is an error here. Elsewhere, null means "use the
+/// default", but an item of a list or map has no default.
 fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return refuse(name, "a string", node, Some("for an empty string, write ''"), sink);

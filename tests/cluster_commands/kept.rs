@@ -115,8 +115,8 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     assert_eq!(get(&hosts[0], "a").as_deref(), Some("kept"));
 }
 
-/// Starts five voters and kills h3, h4 and h5. h1 was killed earlier and has missed a write, so its
-/// data is older than the data of h2.
+/// Creates a cluster without a quorum, in which h1 has older data than h2. Starts five voters,
+/// kills h1, and writes a key. Then kills h3, h4 and h5, so that only h2 is still running.
 fn one_behind() -> Vec<Host> {
     let mut hosts = hosts(5, 5);
     hosts[0].kill();
@@ -252,9 +252,10 @@ fn host_restored_on_a_new_machine_publishes_at_once() {
     publishes(&new, "from-the-new-host");
 }
 
-/// The file `list` is generated from all exports by a `gather` rule. Its host is lost, and a new
-/// host restores the snapshot. The new host has never collected from the restored store. It must
-/// leave the file unchanged until the user runs `collect accept --store`.
+/// A host generates the file `list` from all exports, with a `gather` rule. The test saves a
+/// snapshot, kills that host, and restores the snapshot on a new host. The new host has never
+/// collected from the restored store. So it must leave the file unchanged until the user runs
+/// `collect accept --store`.
 #[test]
 fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let folder = tempfile::tempdir().unwrap();

@@ -162,7 +162,10 @@ fn recovery_from_a_learner_uses_the_new_peer_url() {
     assert_eq!(of(&alone(host, 1), "h2")["member"]["peer"][0], peer);
 }
 
-/// `cluster rejoin` keeps a host's certificate, which only the old CA accepts.
+/// After a restore, the command says how the other hosts can join again. Normally it suggests
+/// `cluster rejoin`, which keeps a host's certificate. But a restore on a new cluster has a
+/// different CA, which would reject that certificate. So the command must suggest `state reset`
+/// there.
 #[test]
 fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
     let started = |name: &str| {

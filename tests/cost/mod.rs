@@ -36,8 +36,8 @@ fn at_rest(site: &Site, n: usize) -> Agent {
     });
     let mut before = None;
     wait_for(60, "the agent becomes idle", || {
-        // The agent counts as idle after 100 ms without a wake-up. Fewer than ten wake-ups per
-        // second cause no real load.
+        // The agent counts as idle once it has slept for 100 ms without waking. Wake-ups that are
+        // further apart cause no real load.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
         (std::mem::replace(&mut before, now) == now).then_some(())
@@ -136,9 +136,10 @@ fn file_needs_at_most_five_system_calls() {
         return;
     }
     let (few, many) = (calls(100), calls(400));
-    // The first run makes five calls per file. Two calls open the directory and look up the target.
-    // Three more open a temporary file, read its mode, and rename it to the target. The second run
-    // makes the first two calls, and then only opens the target.
+    // The first run needs five system calls per file:
+    // - Open the directory, and look up the target (2).
+    // - Open a temporary file, read its mode, and rename it to the target (3).
+    // The second run needs three: open the directory, look up the target, and open the target.
     for (phase, most, at) in [("apply", 5.2, 0), ("again", 3.2, 1)] {
         let each = (many[at] as f64 - few[at] as f64) / 300.0;
         assert!(each <= most, "{phase}: {each:.1} a file ({} then {})", few[at], many[at]);

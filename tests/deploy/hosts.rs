@@ -94,8 +94,8 @@ fn restarted_agent_withdraws_no_export() {
 }
 
 /// h2 reports that it runs deploy 1, and is then frozen. The test sends deploy 2 to h2, and rolls
-/// back to deploy 1. The old report makes the rollback look complete. But the command cannot know
-/// whether h2 has applied deploy 2 meanwhile, so it must wait for a new report.
+/// back to deploy 1. The last report of h2 still says deploy 1, so the rollback looks complete. But
+/// h2 might have applied deploy 2 since that report. So `rollback` must wait for a new report.
 #[test]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();

@@ -1,5 +1,5 @@
-//! Tests the automatic rollback. A host that cannot reach the store after a new deploy applies the
-//! previous deploy again.
+//! Tests the automatic rollback. If a host loses contact with the store after a deploy, the host
+//! returns to the previous deploy.
 //!
 //! These tests make the store unreachable by stopping it. The toolkit's tests cut the network of a
 //! container instead.

@@ -29,8 +29,8 @@ enum Deed {
     /// the host may be a voter.
     DecideWhoVotes,
     ChangeMembers,
-    /// Writing the record that says which host runs an etcd member. The host in this record may
-    /// fetch the CA key, and can then issue certificates.
+    /// Gaining the power to issue certificates, by writing the record that assigns an etcd member
+    /// to a host. The host in that record is allowed to fetch the CA key.
     IssueCertificates,
 }
 
@@ -117,7 +117,7 @@ async fn certificates_let_hosts_in_and_auth_limits_them() {
     let grants = Grants::from([("h1".into(), files.clone()), ("h2".into(), files)]);
     one.operator.auth_enable(&grants, BTreeSet::new()).await.expect("it is enabled");
     assert_eq!(row(&first, Who::Anybody).await, [false; 7]);
-    // A host can read, write its own exports, and write `kv` keys. It can do nothing else.
+    // A host can do only three things: read the store, write its own exports, and write `kv` keys.
     assert_eq!(
         row(&first, Who::Host(&second)).await,
         [true, true, false, true, false, false, false]
@@ -142,9 +142,9 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
     stop_all([one]).await;
 }
 
-/// Forges a record in the store, so that the host `name` appears to run an etcd member. The member
-/// really belongs to the agent in the parameter `one`. Then requests the CA key as the host `name`,
-/// and returns whether the request succeeded.
+/// Whether the host `name` can get the CA key by posing as the host of an etcd member. First forges
+/// the record of another host's member, so that the record points to `name`. Then requests the key
+/// with the credentials of `name`.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

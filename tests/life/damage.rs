@@ -65,8 +65,8 @@ fn member_rejoins_after_its_data_was_deleted() {
     });
 }
 
-/// Deletes the etcd data of a running member. The host must rejoin as a new member. Under its old
-/// member ID, it would vote as if it had never seen a write.
+/// Deletes the etcd data of a running member. The host must rejoin as a new member. Keeping the old
+/// member ID would be unsafe: the cluster would rely on that member for writes that it has lost.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();

@@ -48,7 +48,7 @@ fn members(agent: &Agent) -> Vec<(String, String)> {
     members.iter().map(|one| (text(&one["host"]), text(&one["id"]))).collect()
 }
 
-/// Without a spare to take its place, removing a dead voter gains nothing. If the voter stays a
+/// Removing a dead voter gains nothing if no spare host can replace it. If the voter stays a
 /// member, it can return later with its old ID.
 #[test]
 fn dead_voter_keeps_its_place_without_a_spare() {

@@ -68,9 +68,9 @@ fn member_is_listed_at_its_new_address_after_a_move() {
 
 /// Tests a host that learns of its removal only after its agent has started.
 ///
-/// h3 is removed while it is down. The other two hosts then get new peer URLs, so that h3 cannot
-/// learn of the removal from its own etcd. While h3 starts, the other two etcd processes are
-/// frozen, so that h3 cannot ask them either.
+/// h3 is removed while it is down. The other two hosts then get new peer URLs. So the etcd of h3
+/// cannot reach them, and does not hear of the removal. While h3 starts, the other two etcd
+/// processes are frozen, so that the agent of h3 cannot ask them either.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();
@@ -143,8 +143,8 @@ fn rolling_etcd_upgrade_loses_no_write() {
     }
 }
 
-/// Checks that a host with the etcd version from before the upgrade does not become a member, even
-/// if the cluster lacks a voter.
+/// Starts a host with the old etcd version after the cluster has been upgraded. Checks that this
+/// host does not become a member, even when a voter leaves and needs a replacement.
 fn older_ones_are_left_out(hosts: &[Host; 3], decides: &Agent, mut leaves: Agent) {
     let fifth = Host::new("h5");
     let fifth_agent = fifth.start(&[&hosts[0]]);

@@ -1,7 +1,7 @@
-//! Kills both a joining host and the controller. The joining host can die at nine steps, and the
-//! controller at seven. Each test case is a pair of steps, one from each list.
+//! Kills both a joining host and the controller. There are nine points where the joining host can
+//! be killed, and seven for the controller. Each test case is a pair of such points.
 //!
-//! By default, the test tries seven pairs, one for each step of the controller.
+//! By default, the test tries seven pairs, one for each point of the controller.
 //! `QUORATE_PAIRS=0..63` selects all pairs, and `QUORATE_PAIRS=17` selects only pair 17.
 
 use std::collections::BTreeSet;
@@ -43,7 +43,8 @@ const CONVERGED: Duration = Duration::from_secs(15 + 3);
 /// The numbers of the test cases to run. Each number selects one step of [`JOINER`] and one step of
 /// [`DECIDER`].
 fn wanted() -> Vec<usize> {
-    // By default, use each step of the controller once, and no step of the joining host twice.
+    // By default, run one case for each step of the controller. Each of these cases uses a
+    // different step of the joining host.
     let usual = || (0..DECIDER.len()).map(|n| (n + 2) * DECIDER.len() + n).collect();
     numbers("QUORATE_PAIRS", usual)
 }

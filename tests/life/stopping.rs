@@ -84,9 +84,9 @@ fn writes_continue_after_first_host_leaves() {
     assert_eq!(phases, ["none", "none", "member"]);
 }
 
-/// The agent of a new cluster waits a few seconds before it first reads the cluster's state. In
-/// this test, h1 leaves during that wait. So h1 must leave without knowing that other hosts have
-/// joined.
+/// h1 creates the cluster, and then waits a few seconds before it first reads the cluster's state.
+/// The test makes h1 leave during that wait, when h1 does not yet know that other hosts have
+/// joined. h1 must still leave properly and release its name.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

@@ -85,9 +85,9 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // Another agent may be shutting down, and may have predicted whether it will leave the
-        // cluster. This start can make that prediction wrong. Note the time, so that `judge_plan`
-        // skips its check.
+        // When an agent shuts down, the simulation predicts whether its host will leave the
+        // cluster. `judge_plan` checks that prediction later. Starting another agent in between can
+        // change the outcome, so record the time. `judge_plan` then skips the check.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,
@@ -502,7 +502,7 @@ impl World {
     }
 
     /// Inspects the cluster for an agent that is shutting down. Also records whether the agent
-    /// plans to leave the cluster, as a real agent would announce.
+    /// plans to leave the cluster. A real agent would announce this plan.
     fn look_around(&mut self, i: usize, agent: &mut Agent, member: Option<u64>) -> leave::Event {
         let alone = member.is_some_and(|id| self.etcd.voters() == [id]);
         let seen = member.and_then(|id| self.see(i, id));

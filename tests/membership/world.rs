@@ -117,8 +117,8 @@ pub(crate) struct World {
     pub(crate) changes: u64,
     /// How many times an agent's plan for leaving the cluster was compared with the actual result.
     pub(crate) plans: u64,
-    /// The time of the last event that can upset an agent's plan to leave the cluster. Such events
-    /// are a lost request, a full disk, and the start of an agent.
+    /// The time of the last event that can change whether a stopping agent leaves the cluster. Such
+    /// an event is a lost request, a full disk, or the start of an agent.
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,
@@ -478,8 +478,8 @@ impl World {
                 return;
             }
         }
-        // A new partition has returned above. After any other fault, also end the current
-        // partition, so that no partition lasts for ever.
+        // Every fault except a new partition gets here. End the current partition, so that no
+        // partition lasts for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 

@@ -53,7 +53,7 @@ const DRIVEN: &str = "tests/surface/driven.rs";
 const CLUSTER: &str = "tests/surface/cluster.rs";
 const REFUSED: &str = "tests/surface/refused.rs";
 
-/// The name of each example graph of mgmt, with the test that covers the example here. `refused.rs`
+/// Maps each example graph that ships with mgmt to the quorate test that covers it. `refused.rs`
 /// has a second table, for the examples that use unsupported features.
 const ROWS: [(&str, Shown); 49] = [
     ("autoedges1", (FILES, "fn files_come_after_their_managed_directory")),

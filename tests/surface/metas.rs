@@ -101,8 +101,8 @@ fn polled_file_heals_at_next_poll() {
     }
     let watched = healed_after(&site, "watched", 5);
     assert!(watched < Duration::from_secs(1), "{watched:?}");
-    // Damage the file twice. The first call returns right after a poll has repaired the file. The
-    // second repair therefore takes a whole poll interval.
+    // `healed_after` damages the file and waits for the repair. Call it twice. The first call ends
+    // right after a poll, so the second call has to wait for a whole poll interval.
     healed_after(&site, "slow", 5);
     let slow = healed_after(&site, "slow", 5);
     assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");

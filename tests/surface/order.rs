@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// How long a typical command sleeps, in milliseconds. The constant is named after the original
-/// examples, whose commands sleep for ten seconds.
+/// How long a typical command sleeps, in milliseconds. This time stands in for the ten seconds that
+/// the commands sleep in mgmt's examples.
 const TEN: u32 = 500;
 
 /// How many seconds longer than its critical path a graph may run on a busy machine.

@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 use anyhow::Context as _;
 
 /// An error with an exit code. If the root cause of a failed command is an `Exit`, the process
-/// exits with its code.
+/// exits with the code in that error.
 #[derive(Debug)]
 pub(crate) struct Exit {
     code: u8,

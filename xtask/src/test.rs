@@ -75,9 +75,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // Give these tests their own temporary directories. Some other tests count how often an agent
-    // wakes up. Those agents watch directories, and would wake whenever a file changed in a shared
-    // directory.
+    // The lanes `Compute` and `Containers` each get their own temporary directory. This protects
+    // the tests that count how often an agent wakes up. In a shared directory, the files of
+    // unrelated tests would wake that agent through inotify.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -118,8 +118,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
 ///
-/// Returns one result for each kind. `Err` means that the tests could not run, for example without
-/// a container engine. It holds the row to show in the results table.
+/// Returns one result for each kind. If the tests could not run, for example without a container
+/// engine, the result is an `Err` with the row for the results table.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,

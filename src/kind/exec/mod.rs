@@ -40,8 +40,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// Substitutes for the command's output. Other resources can receive that output with `recv`. Until
-/// the command has run for the first time, they receive these values instead.
+/// The values that stand in for the command's output until the command has run for the first time.
+/// Other resources receive them with `recv`.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,

@@ -56,10 +56,11 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// The mode that the file gets from its sources if no mode is declared. A copy gets the
-    /// permissions of its source. A new file made of fragments gets the permissions that all
-    /// fragments share. An existing file made of fragments keeps its mode, but keeps a read
-    /// permission only if all fragments have it too.
+    /// The mode that the file gets from its sources if the resource declares no mode:
+    ///
+    /// - A copy gets the permissions of its source.
+    /// - A new file made of fragments gets the permissions that all fragments share.
+    /// - An existing file made of fragments only loses read permissions (see [`narrowed`]).
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,

@@ -36,8 +36,8 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         return Err("cancelled before it started".to_owned());
     }
     let (managed, mover, cancel) = (&cx.managed, &cx.mover, &cx.cancel);
-    // Bypass the cache of open directories for a whole tree. The cache also holds the lock on the
-    // directory, and a tree would keep that lock for a long time.
+    // If the resource manages a directory tree, bypass the cache of open directories. The cache
+    // would keep the parent directory locked during the whole run, and a tree can take long.
     let none = OpenDirectories::default();
     let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
@@ -96,9 +96,10 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
         job.ways.forget();
-        // Check the path again, without caching its directory. A cached directory may be out of
-        // date, so an error with one always counts as a race (see `kept` below). If every attempt
-        // found a cached directory, a real failure would never be recognized.
+        // Was the error a real failure, or a race with another process? To find out, look at the
+        // path again. Do not cache the directory here, so that the next attempt opens it again. A
+        // cached handle may be out of date, so an attempt that used the cache (`kept`) always
+        // reports a race. Only an attempt without a cached handle can report a real failure.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

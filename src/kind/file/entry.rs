@@ -335,9 +335,9 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 
 /// Whether only root or the agent's user can write to a file with this owner and mode.
 ///
-/// Only for such a file does the agent ignore the inotify event from its own rename. With any other
-/// file, another user could write to it just before the rename. Ignoring the event would hide that
-/// write.
+/// The agent writes a file under a temporary name and then renames it. If this function returns
+/// true, the agent ignores the inotify event for that rename. Otherwise, another user could write
+/// to the temporary file, and ignoring the event would hide that write.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
@@ -420,9 +420,11 @@ fn ends(file: &mut File) -> io::Result<()> {
 /// The mode to pass to `open` when creating a file. If the resource wants a specific mode, the file
 /// starts as 0600. It stays private until [`finish`] sets the owner and mode.
 ///
-/// As an exception, a file that replaces nothing can start with the wanted mode, which saves a
-/// system call. For this, the owner must need no change, and the mode must let only the owner
-/// write.
+/// To save a system call, the file starts with the wanted mode if all of these conditions hold:
+///
+/// - The file does not replace an existing file.
+/// - No particular owner or group is wanted.
+/// - The wanted mode has no bits beyond 0755.
 fn first_mode(rights: Rights, new: bool) -> Mode {
     Mode::from_bits_truncate(match rights.mode {
         None => 0o666,

@@ -74,7 +74,7 @@ impl Mirror<'_> {
             lexically_below(self.path, job.managed.paths())
         };
         // An export that has not arrived yet may add files here. So do not purge until this host
-        // has read the exports of all other hosts. This resource then runs again.
+        // has read the exports of all other hosts. Once they are read, this resource runs again.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };
@@ -244,8 +244,8 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // Check for a bind mount only if the directory is a candidate for removal. A
-                // directory that also exists in the copied tree stays, so it can be a mount point.
+                // A mount point must not be removed. A directory that also exists in the source
+                // (`wanted`) is never removed, so skip the extra check for a bind mount there.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));

@@ -154,15 +154,16 @@ pub(in crate::kind) struct Rights {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Observed {
     Missing,
-    /// The object and its parent directory are both missing. If the resource may not create parent
-    /// directories, this case counts as `Missing`.
+    /// The object and its parent directory are both missing, and the resource is set to create
+    /// missing parents.
     Orphan,
     /// `same` is true if the content is right, or if no content is declared.
     File {
         attributes: Attributes,
         same: bool,
     },
-    /// A directory. The field `empty` is always false unless the directory must be removed.
+    /// A directory. The field `empty` says whether it has no entries. This is checked only if the
+    /// resource would remove the directory. In all other cases, the field is false.
     Directory {
         attributes: Attributes,
         empty: bool,
@@ -285,8 +286,9 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker's link cannot redirect the write. `force` is
-        // not needed here: only one link or file is lost, as when a file is rewritten.
+        // The link itself is replaced, so an attacker's link cannot redirect the write. Unlike
+        // replacing a directory, this needs no `force`: it destroys no more than rewriting a file
+        // does.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -335,9 +337,12 @@ pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
     Rights { ids, mode: mode.or(Some(there.mode)) }
 }
 
-/// The new mode for an existing file that is joined from fragments. If any fragment lacks a read
-/// permission, the file loses that permission too. The parameter `all` holds the permissions that
-/// all fragments share. Returns `None` if the mode stays the same.
+/// Computes the new mode for an existing file whose content is made of fragments. The file must not
+/// be more widely readable than any fragment. For example, a fragment with mode 0640 changes the
+/// file from 0644 to 0640.
+///
+/// The parameter `all` holds the permissions that all fragments share. Returns `None` if the mode
+/// stays the same.
 pub(super) fn narrowed(there: Attributes, all: u32) -> Option<u32> {
     let now = there.mode & MODE_MASK;
     let to = now & !(READ_BITS & !all);
@@ -362,9 +367,9 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// Returns the owner and the mode that must be set, in this order. A value that is already correct
-/// is returned as `None`, with one exception. `chown` clears the set-id bits, so a mode with set-id
-/// bits is set again after `chown`.
+/// Returns the owner and the mode that must be set. Set the owner first. A value that is already
+/// correct is returned as `None`, with one exception. `chown` clears the set-id bits, so a mode
+/// with set-id bits is set again after `chown`.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {
@@ -377,9 +382,10 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Iterates over the steps as pairs `(removal, step)`. For example, replacing a directory by a file
-/// takes two steps: remove the directory, then write the file. They form one pair, so the caller
-/// can delay the removal until the new file is completely written.
+/// Iterates over the steps, and pairs each removal with the step that follows it. Other steps are
+/// paired with `None`. For example, replacing a directory by a file gives one pair: remove the
+/// directory, and write the file. The caller can thus delay the removal until the new file is
+/// completely written.
 pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Action>, &Action)> {
     let room = |at: usize| at.checked_sub(1).and_then(|before| actions.get(before));
     let last = actions.len().saturating_sub(1);
@@ -393,7 +399,8 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
-        // In a message such as `removed, created`, it would be unclear what was created.
+        // After an earlier step, say `file created`. A plain `removed, created` would not say what
+        // was created.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }

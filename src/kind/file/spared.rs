@@ -1,8 +1,9 @@
 //! Keeps `purge` from removing files that may have been collected from other hosts.
 //!
 //! Suppose a host loses its state directory. Until the exports arrive again, the files that the
-//! host collected earlier look unmanaged. So the first purge lists all unmanaged files instead of
-//! removing them. Later purges skip the listed files until the host collects exports again.
+//! host collected earlier look unmanaged. So the first purge removes nothing, and saves a list of
+//! all unmanaged files. Later purges skip the files on that list until the host collects exports
+//! again.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -28,9 +29,11 @@ impl Spared {
         Spared { note: state_file(state_dir, &id), directory: directory.to_owned() }
     }
 
-    /// Returns the paths that a purge must not remove. On the first purge, no list is stored yet.
-    /// Then every path that `steps` would remove becomes protected instead. If `keep` is true, this
-    /// new list is stored for later purges.
+    /// Returns the paths that a purge must not remove, because they may belong to exports.
+    ///
+    /// These paths normally come from the stored list. If no list is stored yet, the result is
+    /// every path that `steps` would remove. If `keep` is true, that result is stored for later
+    /// purges.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {
@@ -61,8 +64,9 @@ impl Spared {
         Ok(found)
     }
 
-    /// Deletes the stored list of protected files. Call this when the exports of other hosts are
-    /// known, because the graph then shows which files were collected.
+    /// Deletes the stored list of protected files. The list protects files that may have been
+    /// collected from other hosts. Call this once the graph names all collected files, which makes
+    /// the list unnecessary.
     pub(super) fn forget(&self) {
         if let Err(error) = std::fs::remove_file(&self.note)
             && error.kind() != ErrorKind::NotFound

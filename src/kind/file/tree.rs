@@ -207,7 +207,8 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // `force` is not needed here: only one link or file is lost, as when a file is rewritten.
+        // Unlike replacing a directory, this needs no `force`: it destroys no more than rewriting a
+        // file does.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }
@@ -232,8 +233,8 @@ fn one(
     Ok(())
 }
 
-/// The mode that an existing entry should have. The permissions come from its source. A directory
-/// keeps its own special bits, such as set-group-id.
+/// The mode that an existing entry should have. The permissions come from the matching entry in the
+/// source tree. A directory keeps its own special bits, such as set-group-id.
 fn mode_of(there: Attributes, want: &Want) -> u32 {
     let special = match want.form {
         Form::Directory => there.mode & 0o7000,

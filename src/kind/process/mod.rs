@@ -259,8 +259,8 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// Dropping this field kills the process group. It is declared before `child` so that the kill
-    /// happens before the child is reaped. Afterwards, the kernel may reuse the group ID.
+    /// Dropping this field kills the process group. Once the child is reaped, the kernel may reuse
+    /// the group ID. So this field is declared before `child`, and is dropped first.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.

@@ -205,8 +205,9 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     if filter.is_none() && name.is_some() {
         return Err(wrong("`map` accepts only the name of a filter without required arguments"));
     }
-    // The default must be a single text or number. Otherwise `map` could replace each of n items by
-    // a list of n items. Repeating that would make the result grow exponentially.
+    // The argument `default` replaces each missing attribute, and must be a single text or number.
+    // If a list were allowed, `map` could replace each of n items by a list of n items. Repeating
+    // that would make the result grow exponentially.
     given[2].as_ref().map(scalar).transpose()?;
     let mut made = Vec::new();
     for item in run.items(of)?.iter() {

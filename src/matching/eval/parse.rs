@@ -325,8 +325,8 @@ impl<'s> Reader<'s> {
     }
 }
 
-/// Converts a literal. List and map literals may contain only constants. With variables, a template
-/// could repeat `set x = [x, x]` and double the value each time.
+/// Converts a literal. List and map literals may contain only constants. If variables were allowed,
+/// a template could exhaust memory by repeating `set x = [x, x]`.
 fn value(expr: &ast::Expr<'_>) -> Result<Value, String> {
     Ok(match expr {
         ast::Expr::Const(of) => match of.value.kind() {

@@ -67,8 +67,8 @@ impl Bound {
     /// Whether an answer comes from the expected cluster and member. An answer without a header is
     /// accepted.
     ///
-    /// The member ID matters because a different member may have taken over the URL. Nobody has
-    /// checked that the new member is a voter with a leader, so it must not be used.
+    /// The member ID matters because a different member may have taken over the URL. That member
+    /// could be a learner, or could lack a leader. It must not be used before it has been checked.
     pub fn owns(&self, header: Option<&ResponseHeader>) -> bool {
         let member = |h: &ResponseHeader| self.member.is_none_or(|member| member == h.member_id());
         header.is_none_or(|h| h.cluster_id() == self.cluster && member(h))

@@ -49,8 +49,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many attempts use [`ATTEMPT_TIMEOUT`]. Together they last about as long as an election.
-/// During an election, a call is thus retried often and reaches the new leader quickly. For each
+/// How many attempts use the short [`ATTEMPT_TIMEOUT`]. Together they last about as long as an
+/// election. These quick retries let a call reach a new leader soon after the election. For each
 /// further attempt, the time limit doubles, because the store may just be slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
@@ -227,8 +227,8 @@ impl EtcdStore {
     /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed.
     ///
     /// If the answer to a write is lost, the write is sent again. This is safe: a write is either
-    /// idempotent or guarded by the comparisons of a transaction. However, the first request may
-    /// have succeeded and made those comparisons fail for the second. The caller then gets
+    /// idempotent or guarded by the comparisons of a transaction. However, if the first request
+    /// succeeded, the repeated transaction may find its keys already changed. The caller then gets
     /// `applied: false`, and must read the keys to learn the outcome.
     async fn call<T, F, R>(&self, request: F) -> Result<T, StoreError>
     where

@@ -102,10 +102,10 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // The watch was silent, and etcd did not answer the `request_progress` call below. That
-            // can be normal: etcd ignores the request while the watch's start revision does not
-            // exist yet. So keep the watch if the member answers a read. (etcd behaves like this
-            // since 3.4.38, 3.5.22 and 3.6.2.)
+            // A progress request got no answer. Keep the watch anyway if the member still answers a
+            // read, because the silence can be normal. A watch often starts at the next revision,
+            // which exists only after the next write. Until that write, etcd ignores progress
+            // requests (since 3.4.38, 3.5.22 and 3.6.2).
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("the watch does not answer".into()),

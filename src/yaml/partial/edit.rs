@@ -1,8 +1,8 @@
 //! Reads only the resources that an edit has changed.
 //!
 //! The smallest range of resources that covers all changes is parsed as a separate list. Two lines
-//! are put in front of the range. They stand for the parent keys (`resources:` and the kind) and
-//! have the same indentation. The parser then reads the range exactly as it would in the whole
+//! are put in front of the range. They stand for the parent keys (`resources:` and the kind), and
+//! are indented as in the file. The parser then reads the range exactly as it would in the whole
 //! text.
 //!
 //! If the range is not a list of resources, or causes any error or warning, the caller must parse
@@ -118,9 +118,8 @@ fn alike(old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     old.len() == new.len() && old.iter().zip(new).all(pair)
 }
 
-/// Whether the edit leaves everything unchanged that the conflict check compares. That is the
-/// managed object of each resource, such as a file, and the settings for that object. If the result
-/// is false, the edit may have introduced a conflict.
+/// Whether the check for conflicts between resources can be skipped after an edit. This is true if
+/// each resource still manages the same object, such as a file, with the same settings.
 fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     let kept = |spec: &ResourceSpec| {
         let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind());
@@ -149,9 +148,11 @@ struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// Converts positions that the parser reports for `context` plus `text` to positions in the
-    /// whole file. The parameter `before` is the old version of the first resource in `text`. Its
-    /// known line number is used to compute the line at which `text` starts.
+    /// Returns the shift that converts positions in the parsed excerpt to positions in the whole
+    /// file. The excerpt is the changed range with two lines of parent keys in front.
+    ///
+    /// The parameter `before` is the first resource of the range, as parsed before the edit. Its
+    /// line number is used to compute the line at which the range starts.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);
@@ -193,7 +194,8 @@ impl<'a> Cut<'a> {
     }
 
     /// Parses the changed range. Returns three things: the byte offset of each resource, the parsed
-    /// resources, and the number of YAML values. All positions count from the start of `context`.
+    /// resources, and the number of YAML values. The offsets include the two lines that are put in
+    /// front of the range (the field `context`).
     fn read(
         &self,
         kinds: &[&Kind],

@@ -116,8 +116,9 @@ impl<'a> KeyPath<'a> {
         self.is_line(text, items.first()?, at)
     }
 
-    /// Removes the dummy entry from the end of the document. The dummy must be in the list that
-    /// `self` describes, on the line that starts at the byte offset `at`.
+    /// Removes the dummy entry that [`KeyPath::ending`] added to the end of the document. Returns
+    /// `None` unless the parser read that entry as the last item of this list. The parameter `at`
+    /// is the byte offset where the entry's line must start.
     fn take_ending(self, text: &str, root: &mut Rc<Node>, at: usize) -> Option<()> {
         let mut node = root;
         for (name, indent) in self.keys() {

@@ -37,9 +37,11 @@ pub(crate) struct List {
 }
 
 impl Seams {
-    /// Finds the positions where the text can be cut. Use the result only if the text has no errors
-    /// or warnings. The nth list entry is assumed to be the nth resource of the program, but a
-    /// faulty entry may produce no resource.
+    /// Finds the positions where the text can be cut.
+    ///
+    /// Use the result only if the text has no errors or warnings. The reason is that list entries
+    /// are matched to resources by counting. A faulty entry may produce no resource, and all later
+    /// entries would then be matched to the wrong resources.
     pub(crate) fn of(text: &str, document: &Document) -> Seams {
         Seams::found(text, document).unwrap_or_default()
     }

@@ -168,8 +168,8 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
     names.into_iter().collect()
 }
 
-/// Checks the key `seal`, which lists the fields to encrypt. If the key `only` is set, it must
-/// include these fields.
+/// Checks the key `seal`, which lists the fields to encrypt. If the export has an `only` list, that
+/// list must include these fields.
 ///
 /// The key `to` must list exact host names, because the fields are encrypted for each recipient at
 /// the time of publishing. A pattern or label could match another host later, and that host could

@@ -45,9 +45,10 @@ pub(super) struct Parts {
     pub(super) named: Option<bool>,
 }
 
-/// Reads the top-level sections without checking them against each other. To save memory, each YAML
-/// node is dropped once it is read: the YAML tree of a large file is bigger than the resulting
-/// `Program`.
+/// Reads the top-level sections without checking them against each other.
+///
+/// The YAML tree of a large file needs more memory than the resulting `Program`. So this function
+/// frees each YAML node right after converting it.
 pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Parts {
     let (mut program, mut shelf) = (Program::default(), ReadSoFar::default());
     let shape = "with `graph: NAME` and `resources:`";

@@ -23,8 +23,9 @@ struct Owners<'a> {
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// Limits the time for the conflict check if very many resources manage the same whole object. Each
-/// new resource is compared with at most this many of them. Usually there is only one.
+/// Limits the time that the conflict check takes. If many resources manage the same object, such as
+/// a file, each is compared only with this many of the others. The limit does not count resources
+/// that manage a single line of the file.
 const COMPARED_MAX: usize = 20;
 
 /// Reports conflicts and duplicates.

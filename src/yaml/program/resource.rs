@@ -226,8 +226,9 @@ impl Draft {
     }
 
     /// The settings for publishing the export. The parameter `hidden` is true if the resource is
-    /// only exported and does not run on this host. Such a resource is published immediately. Other
-    /// exports wait by default until the resource's predecessors have succeeded.
+    /// only exported and does not run on this host. In that case, the export is published
+    /// immediately. Otherwise, the export waits by default until the resource's predecessors have
+    /// succeeded.
     fn terms_of(&self, hidden: bool) -> Arc<Terms> {
         match (&self.terms, hidden) {
             (None, true) => Terms::usual(),

@@ -335,8 +335,8 @@ impl<'a> Reader<'a> {
         rule.expect = expect;
     }
 
-    /// Reads the key `max_drop` (a percentage) or `hold` (a duration). If more than that percentage
-    /// of the exports disappears at once, the rule keeps the previous exports for that duration.
+    /// Reads one of two related keys. `max_drop` is the percentage of exports that may disappear
+    /// together. If more disappear, the rule keeps its previous exports for the duration in `hold`.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {

@@ -214,8 +214,8 @@ fn chooses(matcher: &Matcher) -> bool {
     match matcher {
         Matcher::Is(_) => true,
         Matcher::Glob(text) => text.chars().any(char::is_alphanumeric),
-        // This is a heuristic. An expression for specific hosts is unlikely to match one of these
-        // made-up names. So treat an expression that matches one as a catch-all, like `.*`.
+        // Guess whether the expression is a catch-all like `.*`, by trying a few made-up names. An
+        // expression for specific hosts is unlikely to match any of them.
         Matcher::Regex(_) => ["\u{1}", "a", "zz-9.q"]
             .iter()
             .all(|anything| Pattern::new(matcher).is_ok_and(|pattern| !pattern.matches(anything))),

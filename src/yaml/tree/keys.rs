@@ -8,8 +8,8 @@ use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The maximum number of interned keys. Most keys are field names, and the limit is higher than the
-/// number of fields of all kinds together.
+/// The maximum number of interned keys. Most keys are the names of resource fields, and the limit
+/// leaves room for every such name.
 const KEYS_MAX: usize = 1_000;
 
 /// The keys of a map with their positions.

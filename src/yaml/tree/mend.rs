@@ -71,8 +71,8 @@ impl Mended {
     }
 
     /// Whether [`mend`] has corrupted the scalar in the range `from..to`. Replacing a tab inside a
-    /// scalar always changes its value. Replacing a surrogate pair is harmless only in double
-    /// quotes, where escape sequences are decoded.
+    /// scalar always changes its value. Replacing a surrogate pair by a `\U` escape is harmless
+    /// only in double quotes, where escapes are decoded.
     pub(crate) fn alters(&self, from: usize, to: usize, double_quoted: bool) -> bool {
         let first = self.changes.partition_point(|one| one.at < from);
         let inside = self.changes[first..].iter().take_while(|one| one.at < to);

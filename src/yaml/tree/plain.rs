@@ -69,7 +69,8 @@ enum Open {
 enum Wanted {
     /// The first entry of the document.
     Root,
-    /// The value for a key that ended the previous line. The number is the column of that key.
+    /// The value for the key on the previous line, which ended with `key:`. The number is the
+    /// column of that key.
     Below(usize),
     /// Another entry of an open list or map.
     More,

@@ -58,8 +58,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Skip this check for the default folder. After an interrupted build, that folder could fail
-    // the check.
+    // The default folder belongs to the toolkit and is always accepted. Otherwise, the leftovers of
+    // an interrupted build could be mistaken for the user's files.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \

@@ -295,7 +295,8 @@ fn head(root: &Path) -> Option<String> {
 }
 
 /// Derives the name of a page from its path below `src`. If the page begins with the README of an
-/// example, the page gets the name of that example. Both then use the same file of recorded output.
+/// example, the page gets the name of that example. The name selects the file of recorded output,
+/// so the page and the example share that file.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

@@ -65,8 +65,8 @@ impl Op {
 pub(super) struct Verdict {
     /// Acknowledged writes that are missing in the store, as `writer/number`.
     pub(super) lost: Vec<String>,
-    /// Counter values that reveal a repeated or lost increment. Either two acknowledged increments
-    /// wrote this value, or the counter ended below this value.
+    /// Counter values that reveal a repeated or lost increment. A value is listed if two
+    /// acknowledged increments both wrote it, or if it is higher than the final counter.
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,

@@ -349,8 +349,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     Ok(Outcome { ops, verdict, refused, versions, elections, converged, spread, misled })
 }
 
-/// Creates a temporary directory to deploy. Returns its guard and its path as a string. Returns
-/// `None` without `--tls`: only the TLS clusters use deploys, and the others use local graph files.
+/// Creates a temporary directory to deploy. Returns its guard and its path as a string. If `--tls`
+/// is off, returns `None`: clusters without TLS use local graph files instead of deploys.
 fn directory(
     text: &str,
     number: u32,
@@ -363,7 +363,8 @@ fn directory(
     }))
 }
 
-/// Reports each node that applied a deploy only in part, or applied a deploy for another node.
+/// Reports each node that applied a deploy only in part, or applied a deploy that was not meant for
+/// that node.
 async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     for node in (1..=args.nodes).filter(|_| args.tls) {
@@ -415,7 +416,9 @@ async fn trouble(
     Ok((refused, attempts))
 }
 
-/// Runs a deploy or a rollback, and keeps the deployed directory until the command has ended.
+/// Runs a deploy or a rollback. Takes ownership of the temporary directory to deploy, so that the
+/// directory is not deleted before the command has ended.
+///
 /// Ignores the exit code: while faults are active, the command is expected to fail at times. For
 /// example, there may be no quorum or no running node.
 async fn request(
@@ -452,8 +455,8 @@ async fn publish(cluster: &str, text: &str) -> anyhow::Result<()> {
     must(cluster, &["cp", &from, &format!("all:{}", exported_notes::GRAPH)]).await.map(drop)
 }
 
-/// Each node exports a small file that contains `text`. Waits until every node has collected all of
-/// these files, and returns the time since `start`.
+/// Waits until every node has collected the small file that each node exports, with `text` as the
+/// content. Returns the time since `start`, or `None` after a timeout.
 async fn spread(
     cluster: &str,
     start: Instant,

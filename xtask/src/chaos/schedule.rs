@@ -212,9 +212,9 @@ struct World {
     /// at a time. The toolkit verifies each fault with probes to the other nodes, and a second
     /// fault would disturb these probes.
     bad: bool,
-    /// Whether the desired size was ever set to one voter. A later request for more voters may
-    /// fail, and the schedule is planned without knowing the outcome. So the cluster may have a
-    /// single voter from then on, and the flag stays set.
+    /// Whether the cluster might have a single voter. The flag is set when the schedule asks for
+    /// one voter, and is never cleared. A later request for more voters could fail, and the
+    /// schedule is planned before any request runs.
     alone: bool,
     /// Whether the cluster uses TLS and join tokens (`--tls`). This has two effects on the
     /// schedule. A node joins only while no fault is active, because creating its token needs a
@@ -269,9 +269,9 @@ impl World {
             one(&up, Action::Kill);
             one(&up, Action::Stop);
             one(&up, Action::Pause);
-            // Leaving needs the other nodes, so a node leaves only while no fault is active. If the
-            // cluster may have a single voter, all nodes stay: that voter holds the only copy of
-            // the data.
+            // Leaving needs the other nodes, so a node leaves only while no fault is active. No
+            // node leaves once the schedule has asked for a single voter (`alone`). That voter
+            // could hold the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

@@ -85,8 +85,8 @@ pub(super) fn warn() {
 /// All available engines, for a command on all clusters.
 ///
 /// # Errors
-/// Fails if the container engine is unreachable. With [`Choice::Auto`], this is no error if the
-/// local engine, which runs nodes without containers, has a cluster or an image.
+/// Fails if the chosen engine is unavailable. [`Choice::Auto`] fails only if the container engine
+/// is unreachable and the local engine has neither a cluster nor an image.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

@@ -1,7 +1,7 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! By default, nodes run the debug version of the agent. It shares its libraries with the toolkit,
-//! so they are already compiled, which saves minutes. If an up-to-date optimised agent exists,
+//! By default, nodes run the debug version of the agent. This saves minutes, because its
+//! dependencies were already compiled for the toolkit. If an up-to-date optimised agent exists,
 //! nodes run that one instead. The commands `test`, `package` and `bench` build the optimised
 //! agent.
 //!
@@ -18,8 +18,8 @@ use super::sources::Given;
 use super::stamp::{self, Seen};
 use crate::paths::{self, Exit};
 
-/// The command that builds the debug agent. The toolkit is built with `--workspace` too. Both
-/// builds thus use the same Cargo features, and libraries are compiled only once.
+/// The command that builds the debug agent. The flag `--workspace` selects the same Cargo features
+/// as in the toolkit's build. So common dependencies are compiled only once.
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };

@@ -18,9 +18,9 @@ const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// Loads the image for helper containers into the container engine, and returns its tag. This is
 /// quick if the engine already has the image.
 ///
-/// Set the parameter `late` if the helper must delay packets. The image then also contains
-/// `netshim`. That program builds only on Linux, so on other systems, delays need a kernel with
-/// `netem`.
+/// Set the parameter `late` if the helper must delay packets. On Linux, the image then also
+/// contains `netshim`, which delays packets if the kernel lacks `netem`. Other systems cannot build
+/// `netshim`, and need a kernel with `netem`.
 ///
 /// # Errors
 /// A program is missing or built for another architecture, or `netshim` does not build.

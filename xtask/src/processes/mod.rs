@@ -104,9 +104,11 @@ fn send(process: u32, signal: Signal) -> anyhow::Result<()> {
         .with_context(|| format!("cannot send {signal} to process {process}"))
 }
 
-/// A free port outside the ephemeral range. Suppose a client keeps retrying a closed port inside
-/// that range. The kernel may pick the same port as the source port, and the client then connects
-/// to itself.
+/// A free port outside the ephemeral range.
+///
+/// The kernel picks the source ports of clients from the ephemeral range. A client that keeps
+/// retrying a closed port in that range could get that very port as its source. The client would
+/// then connect to itself.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {

@@ -37,8 +37,8 @@ pub(super) struct Row {
 
 impl Tables {
     /// Returns the table of modules for the crate that contains `path`: the agent or the toolkit.
-    /// The second value is `"xtask "` for the toolkit and empty for the agent. Put it before a
-    /// module name to compare that name with the entries of [`Tables::owners`].
+    /// Also returns the prefix that this crate's module names have in [`Tables::owners`]. The
+    /// prefix is `"xtask "` for the toolkit and empty for the agent.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }

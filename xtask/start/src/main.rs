@@ -3,7 +3,7 @@
 //! This program has no dependencies, so that cargo builds it within a second. Before the toolkit's
 //! first build, this program prints what it will build and how long that takes. The toolkit and the
 //! agent are always built with the Cargo features of the whole workspace. With different features,
-//! cargo would compile their shared libraries twice.
+//! cargo would compile their common dependencies twice.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -61,8 +61,8 @@ struct Plan {
 }
 
 /// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
-/// demand. The exception is a subcommand that starts agents while neither program exists yet. Both
-/// are then built together, which keeps all processors busy.
+/// demand. On the very first run, however, both may be missing. If the subcommand will need the
+/// agent, both are then built together, which keeps all processors busy.
 fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
     let help = |one: &OsString| one == "--help" || one == "-h";
     let starts_agents =

@@ -30,8 +30,8 @@ const MANY: usize = 300;
 const QUIET: Duration = Duration::from_secs(2);
 /// The key prefixes for deploy data and for deploy records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
-/// The keys for the baseline, which writes the same data directly to etcd. They correspond to the
-/// two prefixes in [`KEYS`].
+/// The keys for the baseline measurement, in which a deploy's data is written directly to etcd.
+/// They correspond to the two prefixes in [`KEYS`].
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
 /// A directory to deploy. Each agent copies the deployed files into its working directory.
@@ -131,8 +131,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how much of a deploy's time is needed just to write the files. The agents have to do
-/// this work, but the baseline that they are compared with only writes to etcd.
+/// Measures how much of a deploy's time is needed just to write the files. The baseline measurement
+/// leaves out this work, because it only writes to etcd.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
@@ -171,9 +171,9 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
 /// sends the current time to the returned channel.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // The events contain their keys in base64, and `key` may be only the start of such a key.
-    // Base64 encodes groups of three bytes, so the encoding of an incomplete group depends on the
-    // bytes that follow. Search only for the complete groups.
+    // The events are encoded in base64, so search for the encoded form of the parameter `key`.
+    // Base64 encodes groups of three bytes. Leave out an incomplete last group, because its
+    // encoding depends on the bytes that follow in the event.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {
@@ -186,9 +186,9 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Measures the baseline for a deploy. Copies the two values of the newest deploy to the keys in
-/// [`PLAIN`], with one request each. Returns the time until all `watches` have received the second
-/// write.
+/// Measures the baseline for a deploy. Copies the data and the record of the newest deploy to the
+/// keys in [`PLAIN`], with one request each. Returns the time until all `watches` have received the
+/// second write.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {
         let found = member.ask("/v3/kv/range", &range(prefix), FAILED)?;

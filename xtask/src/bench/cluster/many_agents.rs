@@ -51,8 +51,8 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
     Ok(!enough)
 }
 
-/// Starts `count` agents, the first three as voters, and waits until all have claimed their host
-/// names. Returns the hosts, and the time that the agents without a vote took to join.
+/// Starts the given number of agents, and waits until all have claimed their host names. The first
+/// three agents are voters. Returns the hosts, and the time that the other agents took to join.
 pub(super) fn joined(bench: &Bench, count: usize) -> anyhow::Result<(Vec<Host>, Duration)> {
     let (programs, folder) = (&bench.programs, bench.fresh()?);
     let mut hosts = Host::set(count, &folder)?;

@@ -130,8 +130,9 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     println!("{:28} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
         bench.programs.timers = (name == "G16").then_some(SHORT);
-        // The benchmarks A25 and A27 start so many agents that they may need several user IDs.
-        // Other users cannot read the private keys, so these two benchmarks run without TLS.
+        // Run the benchmarks A25 and A27 without TLS. Their many agents can exceed the inotify
+        // limit for one user, and then run as several users. Those users could not read the private
+        // keys.
         let unused = bench.programs.certificates.take_if(|_| ["A25", "A27"].contains(&name));
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();
@@ -152,8 +153,9 @@ fn row(name: &str, figures: Vec<Duration>, bar: &str) -> Option<Duration> {
     spread.map(|it| it.median)
 }
 
-/// Prints two rows of measured times, and the ratio of their medians. `agents` was measured with
-/// quorate, and `least` with the baseline script, which uses only etcd.
+/// Prints two rows of measured times, and the ratio of their medians. The parameter `agents` holds
+/// the times of quorate. The parameter `least` holds the times of the baseline script, which uses
+/// only etcd.
 fn pair(name: &str, agents: Vec<Duration>, least: Vec<Duration>, bar: &str) {
     let ours = row(&format!("{name}, agents"), agents, bar);
     let least = row(&format!("{name}, script"), least, "");

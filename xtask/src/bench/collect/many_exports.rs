@@ -86,8 +86,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // The watch `closed` may have received several events. The last one marks the end of
-        // publishing.
+        // The channel `closed` may hold the times of several watch events. The last event marks the
+        // end of publishing.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }

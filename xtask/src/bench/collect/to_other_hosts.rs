@@ -15,11 +15,11 @@ use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// The pause before each edit of the export, per collecting agent. For 100 agents, this gives 1.1
-/// s.
+/// Multiplied by the number of collecting agents, this gives the pause between edits of the export.
+/// For 100 agents, the pause is 1.1 s.
 ///
-/// Up to a second after an edit, every agent reports its progress to all other agents. With many
-/// agents, these reports would slow down the next edit.
+/// Each edit makes every agent report its progress to all other agents, which can take a second.
+/// The pause lets these reports finish, so that they do not slow down the next edit.
 const GAP_EACH: Duration = Duration::from_millis(11);
 
 /// Measures the baseline. One etcd client writes a key. Several other clients watch that key and

@@ -227,8 +227,8 @@ fn total_calls(summary: &str) -> Option<u64> {
     total.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// Scenario S6: starts each tool, and measures the time until the first file, until the last file,
-/// and until the exit.
+/// Scenario S6: starts each tool, and measures when it writes its first file, when it writes its
+/// last file, and when it exits.
 fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     let peers = plan.peers(n);
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(&peers).cloned().collect();

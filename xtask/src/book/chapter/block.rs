@@ -175,8 +175,8 @@ pub(crate) const SECOND: &str = "stderr:";
 /// One command with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// The command, with continuation lines joined by newlines. A block with the attribute `stop`
-    /// only ends a background command. In such a block, this string is empty.
+    /// The command, with continuation lines joined by newlines. Empty in a block with the attribute
+    /// `stop`, because such a block just ends a background command.
     pub(crate) command: String,
     /// The line index of the command.
     pub(crate) line: usize,

@@ -147,9 +147,11 @@ fn search(
     Ok(format!("a search for `{word}`, which occurs only in output, finds {name}"))
 }
 
-/// Picks a word for testing the search, and the page where the search must find it. The word occurs
-/// in the recorded output of that page only, and in no chapter's Markdown. Such words exist where a
-/// chapter has a wildcard in place of the real output.
+/// Picks a word to test that the book's search covers recorded output. Returns the word and the
+/// page where the search must find it.
+///
+/// The word must appear in the recorded output of exactly one page. It must not appear in any
+/// Markdown source. This is possible because chapters can abbreviate their output with wildcards.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

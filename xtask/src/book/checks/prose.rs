@@ -89,8 +89,9 @@ impl Programs {
     /// Detects a command that lacks the program name, such as `cluster size 3`. Returns the full
     /// form for the error message, here `quorate cluster size 3`.
     ///
-    /// Chapters must use the full form. After a subcommand is renamed, an outdated short form would
-    /// look like any other text, and would go unreported.
+    /// Chapters must use the full form, because the program name marks the text as a command to
+    /// check. If short forms were allowed, nobody would notice when a renamed subcommand made them
+    /// wrong.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);
@@ -253,8 +254,8 @@ mod tests {
         ] {
             assert_eq!(seen(text), Vec::<String>::new(), "{text}");
         }
-        // `--no-wait` exists, but no command on these pages has it. A page gets into this state if
-        // its command loses the flag while another command keeps it.
+        // Each of these pages mentions `--no-wait`, but shows no command that accepts this flag.
+        // That must be reported, although the flag exists for a command elsewhere.
         let ends =
             "--no-wait, but no command on this page has this flag; write it with its command";
         for text in

@@ -31,8 +31,8 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The limits for every book except quorate's own. They only require one code block that runs a
-/// command.
+/// The size limits for every book except quorate's own. Such a book needs just one code block that
+/// runs a command.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,

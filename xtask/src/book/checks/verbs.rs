@@ -27,8 +27,9 @@ pub(crate) struct Named<'a> {
 /// The help flag. Every command has it, so prose may mention it without a command.
 pub(crate) const HELP: &str = "--help";
 
-/// The flags that were found in the completion script. `flags` lists all flags by subcommand.
-/// `valued` has a pair of subcommand and flag for each flag that takes a value.
+/// The flags that were found in the completion script. The field `flags` maps each subcommand to
+/// its flags. The field `valued` has a pair of subcommand and flag for each flag that takes a
+/// value.
 #[derive(Default)]
 struct Options<'a> {
     flags: BTreeMap<&'a str, BTreeSet<&'a str>>,

@@ -118,8 +118,8 @@ pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     plain(one) == plain(other)
 }
 
-/// Whether the recorded lines `then` still describe the current cluster, `now`. Older recordings
-/// say `down` for a running node without an agent, so this difference is accepted.
+/// Whether a recorded picture of the cluster (`then`) matches the current picture (`now`). Older
+/// recordings say `down` for a running node without an agent, so this difference is accepted.
 pub(crate) fn fits(then: &[String], now: &[String]) -> bool {
     let older = |line: &String| match line.strip_suffix(State::NoAgent.word()) {
         Some(node) => format!("{node}{}", State::Down.word()),

@@ -26,8 +26,8 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
-        // A row of a table normally stays on one line, and the reader scrolls sideways. The
-        // exception is a long row without colours that ends in a sentence.
+        // A row of a table is normally not wrapped, so the page scrolls sideways. The exception is
+        // a long row without colours whose last cell has several words.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
             html.push_str(&format!("{}\n", inline(&line)));
@@ -65,8 +65,8 @@ pub(super) fn is_help(command: &str) -> bool {
 /// Guesses whether a help text was wrapped between `line` and `next`. This is assumed if the
 /// indentation matches, and the first word of `next` would not have fitted on `line`.
 ///
-/// The parameter `first` is the first line of the paragraph. `start` is the offset of its last
-/// column, where the wrapped text begins.
+/// The parameter `first` is the first line of the paragraph, such as `--flag  Description`. The
+/// parameter `start` is the offset at which the description begins in that line.
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);

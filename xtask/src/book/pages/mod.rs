@@ -9,8 +9,9 @@ use super::library::Library;
 use super::provenance;
 use crate::paths::Exit;
 
-/// Renders all pages, and returns their texts by path below the book's `src`. The pages show the
-/// recorded output of their commands. Fails if any recorded output no longer matches its chapter.
+/// Renders all pages, including the recorded output of their commands. Returns a map from each
+/// page's path to its text. The paths are relative to the book's `src` folder. Fails if any
+/// recorded output no longer matches its chapter.
 pub(crate) fn render_all(library: &Library) -> anyhow::Result<BTreeMap<String, String>> {
     let stamp = provenance::current(library);
     let rules = library.rules()?;

@@ -66,9 +66,9 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
-            // This line differs at most in its spacing. Take the actual line anyway. If another row
-            // of a table has changed, the column widths may have changed too, and all rows should
-            // stay aligned.
+            // The expected and the actual line differ at most in their spacing. Take the actual
+            // line, so that tables stay aligned. A change in another row may have changed the
+            // column widths.
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
@@ -132,9 +132,10 @@ pub(crate) fn record(
     ChapterRecord { blocks, chapter, fences, files, schema: SCHEMA }
 }
 
-/// Returns the digests of the chapter's code blocks, to be saved with the recorded output. Omits a
-/// new or edited block that can run, but did not run this time. Without its digest, later checks
-/// keep reporting that block as changed.
+/// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
+///
+/// If a runnable block is new or edited, its digest is included only if the block has just run.
+/// Until then, later checks keep reporting the block as changed.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {
@@ -160,8 +161,11 @@ fn runs(block: &Block) -> bool {
 }
 
 /// Whether the recorded output of a block can be kept. The block and the recording must both be
-/// unedited. The recorded output of commands must also match the block's expected output. For a
-/// picture or table, it must match the output of this run, if there is any.
+/// unedited. In addition:
+///
+/// - For commands, the recording must match the output that the block expects.
+/// - For a picture or table that was just generated again, the recording must match the new
+///   version.
 fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {
         return false;

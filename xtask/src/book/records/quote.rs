@@ -54,8 +54,8 @@ pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
         }
         let length = if own.starts_with(frame.mark) { frame.mark.len() } else { 1 };
         let (indent, (sign, rest)) = (&line[..line.len() - own.len()], own.split_at(length));
-        // `$` and `?` are special in a regular expression, so put a single sign in brackets: `[$]`.
-        // A longer sign is a fence of backticks or tildes, which needs no escaping.
+        // Escape the start of the line by writing it as a regular expression. A single character
+        // such as `$` or `?` needs brackets: `[$]`. A code fence (backticks or tildes) needs none.
         let sign = if length == 1 { format!("[{sign}]") } else { sign.to_owned() };
         format!("{indent}{{{{re: {sign}}}}}{rest}")
     };

@@ -38,13 +38,13 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces each `${NAME}` in a command. The position decides which parameter is inserted:
+/// Replaces each `${NAME}` in a command. The replacement depends on the shell quoting around it:
 ///
 /// - Between single quotes: `value`, in which single quotes are escaped.
 /// - In a here-document with a quoted delimiter: `raw`, in which nothing is escaped.
 /// - Elsewhere: `variable`, a reference such as `${captured_NAME}`.
 ///
-/// A shell would not expand that reference in the first two positions.
+/// A shell would not expand that reference in the first two cases.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;

@@ -78,8 +78,8 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// The events for timeline pictures. Each event is a visible block that has run on this machine
-    /// (`host`), with its start time in milliseconds of Unix time.
+    /// The events for timeline pictures: the start time (Unix time in milliseconds) and label of
+    /// each block. Hidden blocks and blocks that run on a node are left out.
     events: Vec<(u64, String)>,
 }
 

@@ -151,9 +151,9 @@ fn as_usual(text: &str, own: &str) -> String {
     text.replace(own, BOOK_NAME)
 }
 
-/// A cluster name of at most 20 characters. Only the start of the chapter's name fits, so a hash of
-/// the full name and the process ID follows. Chapters with similar names can then run at the same
-/// time.
+/// Builds a cluster name of at most 20 characters from the start of the chapter's name and a hash.
+/// The hash covers both the full name and the process ID. So chapters with similar names can run at
+/// the same time.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);

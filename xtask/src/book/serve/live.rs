@@ -2,8 +2,8 @@
 //! chapter.
 //!
 //! Suppose the author edits block 5. The chapter then runs from block 5, on a cluster where only
-//! blocks 1 to 4 have run. The next edit is usually in block 5 again. So after the run, the server
-//! creates a new cluster and runs blocks 1 to 4 in advance.
+//! blocks 1 to 4 have run. The next edit is usually in block 5 again. So after the run, this
+//! command creates a new cluster and runs blocks 1 to 4 in advance.
 //!
 //! Output that matches the chapter is recorded and shown. A difference is reported on the terminal.
 
@@ -64,7 +64,7 @@ fn watch(library: &Library) -> anyhow::Result<Inotify> {
     Ok(changes)
 }
 
-/// A copy of a page and of the files that the page shows, as read before the chapter's last run.
+/// A copy of a page and of the files shown on it. The copy is made before the chapter runs.
 type Text = (Page, Files);
 
 fn texts(library: &Library, pages: Vec<Page>) -> Vec<Text> {
@@ -91,8 +91,8 @@ fn follow(
                 continue;
             }
         };
-        // `known` was read before the last run started. So this comparison also finds an edit that
-        // was made during that run.
+        // Compare each chapter with its copy in `known`. The copies were made before the last run
+        // started, so an edit during that run is found too.
         let before = std::mem::take(&mut known);
         for text in pages {
             let name = &text.0.chapter.name;
@@ -111,9 +111,9 @@ fn follow(
     }
 }
 
-/// Empties the remembered text of a chapter, to force another run. [`follow`] compares each chapter
-/// with its remembered text, and will now see a change. This is needed if the author saved the
-/// chapter while its blocks were running.
+/// Empties the copy of a chapter, so that [`follow`] treats the chapter as edited and runs it
+/// again. This is for a run whose output was not recorded, for example because the author saved the
+/// chapter during the run.
 fn unread((mut page, files): Text) -> Text {
     page.chapter.source.lines.clear();
     (page, files)
@@ -155,8 +155,8 @@ impl Ready {
 
 impl Author<'_> {
     /// Runs a chapter from its first edited block, and rebuilds the pages with the new output. Then
-    /// prepares a new cluster for the run after the next edit. Returns `false` if the chapter was
-    /// edited again during the run.
+    /// prepares a new cluster, to be ready for the next edit. Returns `false` if the output could
+    /// not be recorded, for example because the chapter was edited again during the run.
     fn edited(&mut self, text: &Text, old: Option<&Text>) -> anyhow::Result<bool> {
         let (start, chapter) = (Instant::now(), &text.0.chapter);
         let (blocks, first) = (chapter.blocks.len(), self.first(text, old)?);

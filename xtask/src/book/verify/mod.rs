@@ -243,7 +243,8 @@ fn rounds(
     Ok((all, second))
 }
 
-/// Checks the book as a whole. Reports unused redaction rules, and a book below its minimum size.
+/// Checks the book as a whole. Every general redaction rule must have matched something, and the
+/// book must meet its size limits.
 fn overall(
     library: &Library,
     pages: &[Page],
@@ -346,8 +347,8 @@ impl Memory {
 
 /// Compares a recorded picture or table with a new one.
 type Same = fn(&[String], &[String]) -> bool;
-/// The comparison for pictures and tables that the `quorate` program generates, such as the picture
-/// of a graph. The new lines must equal the recorded lines.
+/// Compares a new picture or table with its recording, if the `quorate` program generated it. An
+/// example is the picture of a graph. All lines must be equal.
 const MADE: Same = |now, then| now == then;
 
 /// Compares a chapter and its new pictures and tables with the stored record of an earlier run.

@@ -12,8 +12,8 @@ use crate::book::records::compare::Drift;
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that failed a check. Either the output was not as expected, or the block or the file
-    /// that it shows has changed since the recording.
+    /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if its
+    /// text, or a file that it shows, has changed since the recording.
     drifted: usize,
     /// Blocks that ran without a difference.
     matched: usize,

@@ -114,8 +114,8 @@ async fn read(
     }
 }
 
-/// Waits until a node runs again. Returns `false` if it was removed. This function polls, because
-/// the local engine, which uses no containers, sends no events.
+/// Waits until a node runs again. Returns `false` if the node was removed. This function polls,
+/// because the local engine sends no events.
 async fn runs_again(engine: &Engine, id: &str) -> Answer<bool> {
     loop {
         tokio::time::sleep(LOOK).await;

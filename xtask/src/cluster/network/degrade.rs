@@ -27,8 +27,9 @@ const TRIED: usize = 3;
 /// with the nodes in `to`.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist. Undoes the fault and fails if the kernel does not
-/// support it, or if the measured effect differs from the request.
+/// Fails if the cluster or a node does not exist. Also fails if the kernel does not support the
+/// fault, or if the measured effect differs from the request. In these two cases, the fault is
+/// undone first.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -146,8 +147,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Deletes the records of these faults, which are labelled volumes. The nodes' networks are not
-    /// changed.
+    /// Deletes the volumes that record these faults. This does not change the network of any node.
     pub(crate) async fn unwear<'w>(
         &self,
         gone: impl Iterator<Item = &'w Wear>,

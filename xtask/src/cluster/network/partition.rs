@@ -1,9 +1,9 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: block and restore traffic between nodes.
 //!
 //! A "cut" means that one node cannot send to another. The toolkit creates a cut by giving the
-//! sender a route that leads nowhere. A node loses its routes at each start. To restore the cuts
-//! after a restart, the toolkit records each cut before applying it. The command reports a cut only
-//! after a probe has confirmed it.
+//! sender a route that leads nowhere. A node loses its routes at each start. So the toolkit records
+//! each cut first, and applies the cut again after a restart. The command reports a cut only after
+//! a probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -147,8 +147,8 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // Remove the node's old timers: the helper containers that end its cuts on expiry. Use a
-        // new listing, because a timer may have started since the last one.
+        // Remove the node's old timers: the helper containers that end its cuts on expiry. List the
+        // containers again, so that newly started timers are removed too.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;

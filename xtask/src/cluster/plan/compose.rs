@@ -29,8 +29,8 @@ struct Preset {
     /// Whether nodes may change their own network settings. The toolkit does not manage Compose
     /// clusters, so users need this permission to inject network faults from inside a node.
     faults: bool,
-    /// The subnet and ports of the cluster. The ports are below the range from which `cluster up`
-    /// chooses, so they do not collide with the ports of its clusters.
+    /// The subnet and ports of the cluster. To avoid collisions, these ports are lower than any
+    /// port that `cluster up` chooses.
     place: Place,
 }
 

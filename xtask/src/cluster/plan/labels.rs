@@ -19,8 +19,8 @@ pub(crate) const SPEC: &str = "dev.quorate.spec";
 pub(crate) use crate::image::IMAGE_KEY;
 /// The process that created the object, in the format of [`Owner::to_label`].
 pub(crate) const OWNER: &str = "dev.quorate.owner";
-/// Who owns the cluster. The value `keep` means a user, and `book` means a chapter, an example or a
-/// test; see [`Lease`].
+/// How long the cluster lives (see [`Lease`]). The value is `keep` for a user's cluster, and `book`
+/// for a temporary cluster.
 pub(crate) const LEASE: &str = "dev.quorate.lease";
 /// When the object was created, in seconds of Unix time. The toolkit stores this time itself,
 /// because container engines report no usable creation time for networks and volumes.
@@ -39,24 +39,24 @@ pub(crate) const PERSIST: &str = "dev.quorate.persist";
 pub(crate) const VOTERS: &str = "dev.quorate.voters";
 /// Network label: the memory of each node in bytes.
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
-/// The CPU limit of each node, in billionths of a processor. It is stored on the network.
+/// Network label: the CPU limit of each node, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// The node that cannot be reached because of a network cut. The sending node is in [`NODE`]. Each
-/// cut is recorded as an empty volume with these labels.
+/// The toolkit records each network cut as an empty volume with labels. This label names the node
+/// that cannot be reached. The label [`NODE`] names the sending node.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. This label is on the empty
 /// volume that stands for the cut.
 pub(crate) const MODE: &str = "dev.quorate.mode";
-/// The strength of a fault that degrades the network (packet loss, delay or rate limit). The value
-/// is a list of numbers, separated by spaces. This label is on the empty volume that stands for the
-/// fault.
+/// The strength of a network fault (packet loss, delay or rate limit), as numbers separated by
+/// spaces. The toolkit records each such fault as an empty volume with this label.
 pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// The job of a helper container. For a helper of node h1, the value is:
 ///
 /// - `h1` if the helper removes the node's network cuts when they expire.
-/// - `h1/wear` if the helper delays packets, or ends a loss, delay or rate fault when it expires.
+/// - `h1/wear` if the helper handles a fault that degrades the network, such as packet loss. Such a
+///   helper either ends the fault when it expires, or delays packets.
 /// - Empty for any other helper.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 

@@ -136,11 +136,11 @@ impl View {
         self.nodes.iter().filter(behind).map(|node| node.node.as_str()).collect()
     }
 
-    /// The number of voters that the cluster will reach. Agents grow a cluster only to an odd size,
-    /// because an even size does not improve the failure tolerance. With a desired size of 4, the
-    /// result is therefore 3, and one member stays a learner. The exception is a cluster that
-    /// already has 4 voters, for example because a fifth has left. Agents do not demote a voter in
-    /// that case, so the result is 4.
+    /// The number of voters that the cluster will reach.
+    ///
+    /// Agents grow a cluster only to an odd size, because an even size does not improve the failure
+    /// tolerance. So a desired size of 4 normally gives 3 voters. But a cluster that already has 4
+    /// voters keeps them all, for example after a fifth has left.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;

@@ -73,8 +73,8 @@ impl Node {
         Ok(std::os::unix::fs::symlink(place, inside)?)
     }
 
-    /// Converts a path in the node to a path on this machine. The node's agent prints paths that
-    /// already start with the node's folder. Such a path is returned unchanged.
+    /// Converts a path in the node to a path on this machine. A path that already starts with the
+    /// node's folder is returned unchanged. Such paths come from the output of the node's agent.
     fn below(&self, path: &str) -> Answer<PathBuf> {
         let disk = self.disk();
         let inside = Path::new(path).strip_prefix(&disk).unwrap_or(Path::new(path));

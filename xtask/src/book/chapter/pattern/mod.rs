@@ -173,12 +173,12 @@ impl Pattern {
         merge_gaps(ops)
     }
 
-    /// Returns the cost and the first step of the cheapest diff between the remaining lines. These
-    /// begin at index `at` in the expected lines, and at index `line` in the actual lines.
+    /// Finds the cheapest diff between the expected lines `at..` and the actual lines `line..`.
+    /// Returns the total cost and the first step of that diff.
     ///
-    /// The wildcard `...` has a small cost for each line that it matches. Suppose a line next to
-    /// the wildcard has changed. The cost makes the diff show an [`Op::Replace`], instead of
-    /// dropping the old line and hiding the new line in the wildcard.
+    /// Each line that the wildcard `...` matches adds a small penalty. Without the penalty, the
+    /// wildcard could swallow a changed line next to it. The change would then look like a deleted
+    /// line instead of an [`Op::Replace`].
     fn cheapest(
         &self,
         cost: &[Vec<u32>],

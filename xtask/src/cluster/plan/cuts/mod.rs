@@ -1,10 +1,11 @@
 //! Describes cuts: blocked connections between nodes. The toolkit records a cut in the labels of an
-//! empty volume, and applies the cut as a route. This module builds and parses both forms.
+//! empty volume, and applies the cut as a route. This module builds and parses these labels and
+//! routes.
 //!
-//! A cut is a route on the sending node. If a packet is addressed to the peer, this route sends it
-//! to the loopback device. The packets get no answer, as on a dead line. Blackhole routes are not
-//! used, because sending would fail at once, unlike in a real network. A packet filter is not used,
-//! because it would share its tables with the container engine's rules.
+//! The route is on the sending node, and diverts packets for the peer to the loopback device. The
+//! packets get no answer, as on a dead line. Blackhole routes are not used, because sending would
+//! fail at once, unlike in a real network. A packet filter is not used, because it would share its
+//! tables with the container engine's rules.
 
 use std::collections::BTreeSet;
 
