@@ -56,7 +56,7 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
     Explain(ExplainArgs),
-    /// Let this host continue without the exports that have disappeared from the store
+    /// Confirm that missing exports are really gone, so that this host stops applying them
     Accept(AcceptArgs),
 }
 
@@ -74,8 +74,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Name of a collect rule that has lost more exports than `max_drop` allows. The rule then
-    /// continues with the remaining exports
+    /// Name of the collect rule whose exports have disappeared. Afterwards, the rule applies only
+    /// the remaining exports
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the exports that are in the store now, even if the store was replaced or holds older

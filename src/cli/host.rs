@@ -20,9 +20,9 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-A graph file cannot set the labels of its host, so rules can safely select hosts by label. \
-Examples of YAML that uses labels: `hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: \
-{host_labels: ...}`, `{{ me.labels.role }}`.
+Any host can change any label, until you run `quorate cluster auth enable`. Graph files can use \
+labels in these ways: `hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: {host_labels: \
+...}`, `{{ me.labels.role }}`.
 The label quorate/vote controls which hosts can vote: a host with quorate/vote=no loses its \
 vote. If any host has quorate/vote=yes, only hosts with that label get a vote.";
 
@@ -39,10 +39,10 @@ Examples:
   quorate host list --json
 
 STATE is `present` if the host's agent is connected to the store, `gone` if it is not, or \
-`decommissioned`. After an agent has stopped, its host stays `present` for up to a minute. The \
-list includes a `gone` host only while the store has labels or exports for it. Decommissioned \
-hosts are always listed. In JSON, each host has the keys host, present, decommissioned, sealable, \
-labels and exports.";
+`decommissioned`. After an agent has stopped, its host stays `present` for up to a minute. A \
+stopped host disappears from the list if it has no labels and no exports. Decommissioned hosts are \
+always listed. The JSON output has the keys `host`, `present`, `decommissioned`, `labels`, \
+`exports` and `sealable`. The last one is true if the host can receive encrypted exports.";
 
 #[derive(Subcommand)]
 enum Verb {

@@ -12,21 +12,28 @@ use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Set
 use crate::cluster::records::timers::Timers;
 use crate::ident::HostName;
 
+const HELP: &str = "\
+The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, --client-urls or \
+--server-urls. Otherwise, it runs standalone and shares nothing with other hosts.
+
+If you stop the agent with SIGTERM, the host stays a member of the cluster. With SIGINT (ctrl-c), \
+the host leaves the cluster.
+
+QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
+--log-format json, some log lines have the extra fields `resource`, `kind` and `run`. These fields \
+show which run of which resource logged the line.
+
+Examples:
+  quorate run yaml site.yaml
+  quorate run --collect rules.yaml yaml site.yaml  add rules from a second file
+  quorate run --log-format json yaml site.yaml 2> agent.log
+  quorate run --prometheus-listen yaml site.yaml
+  curl http://127.0.0.1:9233/metrics               read that agent's metrics";
+
 /// Arguments of `run`. A flag that takes a list may be repeated. It may also hold several values,
 /// separated by commas or semicolons.
 #[derive(clap::Args)]
-#[command(
-    after_help = "The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, \
-     --client-urls or --server-urls. Otherwise, it runs standalone and keeps exports and other \
-     shared data in memory.\nIf you stop the agent with SIGTERM, the host stays a member of the \
-     cluster. With SIGINT (ctrl-c), the host leaves the cluster.\nQUORATE_LOG filters the log, for \
-     example `quorate=debug` or `warn,quorate::agent=trace`. With --log-format json, the log lines \
-     about a resource have the fields `resource`, `kind` and `run`. The field `run` is a number \
-     that identifies one run of the resource.\n\nExamples:\n  quorate run yaml site.yaml\n \
-     quorate run --collect rules.yaml yaml site.yaml  add rules from a second file\n  quorate run \
-     --log-format json yaml site.yaml 2> agent.log\n  quorate run --prometheus-listen yaml \
-     site.yaml\n  curl http://127.0.0.1:9233/metrics               read that agent's metrics"
-)]
+#[command(after_help = HELP)]
 pub(super) struct Args {
     #[command(subcommand)]
     front_end: FrontEnd,
@@ -251,7 +258,8 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout_no_exit: bool,
-    /// Log that the host has converged after this many seconds without changes, and keep running
+    /// If nothing changes for this many seconds, log that the host has converged. The agent keeps
+    /// running
     #[arg(
         long,
         global = true,
@@ -261,7 +269,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// Exit when the host has converged. This option requires --converger-timeout
+    /// Exit when the host has converged. This option has no effect without --converger-timeout
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds

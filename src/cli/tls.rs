@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(long, global = true, env = "QUORATE_JOIN_PORT", value_name = "PORT",
         value_parser = clap::value_parser!(u16).range(1..))]
     join_port: Option<u16>,
-    /// Certificate of this host, if the cluster's own CA should not issue one
+    /// Your own certificate for this host. By default, the cluster's CA issues the certificate
     #[arg(long, global = true, env = "QUORATE_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
     /// Private key of the certificate

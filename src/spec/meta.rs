@@ -141,7 +141,7 @@ pub enum SemaphoreError {
     #[error("the name of a lock cannot be a number")]
     Number,
     /// The text after the name is not a count.
-    #[error("the text after the last `:` is not a whole number from 1 to 4294967295")]
+    #[error("the lock's size, after the last `:`, must be a whole number from 1 to 4294967295")]
     Count,
 }
 

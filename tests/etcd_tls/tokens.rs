@@ -273,14 +273,17 @@ async fn only_voters_hold_the_ca_key() {
     assert!(said.contains("h2 has not proved that it is a member"), "{said}");
     for (body, own) in [(r#"{"host":"h1"}"#, true), (r#"{"host":"h2"}"#, false)] {
         let said = ask("/1/authority", body, own).await;
-        assert!(said.contains("neither a token nor a valid certificate"), "{body} {own}: {said}");
+        assert!(
+            said.contains("neither a join token nor a valid certificate"),
+            "{body} {own}: {said}"
+        );
     }
     let key = format!("04{}", "11".repeat(64));
     let body = |host: &str, name: &str| {
         format!(r#"{{"token":null,"host":"{host}","names":["{name}"],"key":"{key}"}}"#)
     };
     let said = ask("/1/certificate", &body("h1", "h1"), true).await;
-    assert!(said.contains("neither a token nor a valid certificate"), "{said}");
+    assert!(said.contains("neither a join token nor a valid certificate"), "{said}");
     let said = ask("/1/certificate", &body("h2", "h1.host.quorate"), true).await;
     assert!(
         said.contains("cannot issue a certificate for `h1.host.quorate`: this name is not allowed"),

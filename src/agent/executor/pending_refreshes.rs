@@ -27,8 +27,8 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot delete the list of pending refreshes; ignoring the list, because its refreshes \
-             would run again at every start"
+            "cannot delete the file with the pending refreshes; skipping these refreshes to avoid \
+             repeating them at every start"
         );
         return Vec::new();
     }

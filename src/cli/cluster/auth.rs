@@ -21,12 +21,15 @@ Examples:
                                 also allow exports to the channel `vhosts`
   quorate cluster auth disable  let every host with a certificate write all keys
 
-Run these commands on a voter. The cluster must use its built-in CA. etcd identifies each host by \
-the name in its certificate. The export policy (`quorate exports policy`) defines what each host \
-may export. Dangerous resource kinds, such as `exec`, need an `allow` rule in the policy. After \
-`enable`, each host writes its exports to the store once more. `enable` also creates a certificate \
-for etcdctl, in the same directory as the voter's own certificate. The etcdctl certificate expires \
-together with the voter's certificate. To renew it, run `enable` again.";
+Run these commands on a voter. The cluster must use its built-in CA, because etcd identifies each \
+host by the name in its certificate.
+
+The export policy (`quorate exports policy`) defines what each host may export. Dangerous resource \
+kinds, such as `exec`, need an `allow` rule in the policy. When you enable authentication, each \
+host automatically publishes its exports again under its verified name.
+
+The command `enable` also creates a certificate for etcdctl. This certificate is stored next to \
+the voter's own certificate, and expires at the same time. To renew it, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]

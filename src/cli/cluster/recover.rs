@@ -27,9 +27,9 @@ Examples:
 
 Run this command on one host only, and only if you cannot start the lost hosts again. The command \
 fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
-etcd data is copied to archive/ in the state directory. The other hosts rejoin automatically, \
-unless you restore a snapshot. After a restore, the output says what to run on the other hosts. If \
-this host's agent is running, the command restarts it.";
+etcd data is copied to archive/ in the state directory. If a lost host comes back later, it \
+normally rejoins by itself. If you recover on a learner or from a snapshot, the output says what \
+to run on the other hosts. If this host's agent is running, the command restarts it.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event
 /// reports a restart.
@@ -41,12 +41,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Recover from the local data even if another host has newer data. To confirm this, give the
-    /// name of the local host
+    /// Recover even if another host has newer data. HOST must be the host on which you run the
+    /// command
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
-    /// New peer URLs of this host. If the agent is running, the command uses the agent's URLs by
-    /// default
+    /// New peer URLs of this host. You can omit this option if the agent already runs with the new
+    /// URLs
     #[arg(
         long,
         visible_alias = "peer-urls",

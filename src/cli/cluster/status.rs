@@ -26,7 +26,7 @@ Keys of `cluster`:
   quorum     true if the cluster has a quorum
   tolerance  how many voters can fail, or null if there is no quorum
   leader     the host whose etcd is the leader
-  decides    the host whose agent decides on membership changes
+  decides    the host whose agent adds and removes members
   pending    the membership change that is in progress
   readable   true if the store answers
   note       a remark about the state of the cluster
@@ -34,7 +34,7 @@ Keys of `cluster`:
 
 Keys of a host:
   host, role     name of the host, and its role in the cluster
-  why            the reasons why the host keeps this role
+  why            why the host's role does not change
   agent.version  version of quorate
   agent.etcd     version of etcd
   agent.started  when the agent started

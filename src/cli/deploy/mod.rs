@@ -50,11 +50,11 @@ Examples:
   quorate deploy rollback                 undo the newest deploy
   quorate deploy ./status                 deploy a directory named `status`
 
-Deploys apply only to hosts whose agent was started with `quorate run empty`. Each of these hosts \
-looks for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. \
-If that file is missing, it uses site.yaml. Relative paths in `source`, `template`, `fragments`, \
-`input` and `inputs` refer to files in the directory. Anyone who can deploy has root access to all \
-of these hosts.";
+A host receives deploys only if its agent was started with `quorate run empty`. Each of these \
+hosts looks for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own \
+name. If that file is missing, it uses site.yaml. A graph file can refer to other deployed files \
+by their relative paths. This works in the fields `source`, `template`, `fragments`, `input` and \
+`inputs`. Anyone who can deploy has root access to all of these hosts.";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -85,8 +85,8 @@ Values of `state`:
   converged  the host has applied its deploy without failures
   busy       the host is still fetching or applying its deploy
   failed     the host runs its deploy, but some resources have failed
-  rejected   the host cannot use its deploy
-  offline    the host's agent is not running
+  rejected   the host did not accept the deploy; `text` gives the reason
+  offline    the host's agent is not connected to the store
   kept       the host runs a deploy that is no longer in the store
   silent     the host has not reported its state yet
   own-file   the host runs its own graph file
@@ -133,8 +133,8 @@ struct Submit {
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// If a host cannot reach the cluster after applying the deploy, it reverts to its previous
-    /// deploy after SECONDS; 0 means never [default: 120]
+    /// A host reverts the new deploy if it cannot reach the cluster within this time. With 0, hosts
+    /// never revert the deploy [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
     /// Description of the deploy, shown by `quorate deploy list`

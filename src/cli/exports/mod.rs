@@ -94,8 +94,7 @@ enum Verb {
          resource is a file in a directory with `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
-        /// Remove exports whose lifetime has ended while their host was offline. Also remove all
-        /// exports of decommissioned hosts
+        /// Remove the exports that `quorate exports list` shows as `gone` or `decommissioned`
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
         /// Remove all exports of HOST, even those with `lifetime: permanent`

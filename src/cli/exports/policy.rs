@@ -33,10 +33,10 @@ Example of a policy file:
   - allow: {hosts: {labels: {role: deploy}}, kinds: [exec]}
   - deny: {}
 
-The first matching rule decides whether an export is allowed. An omitted condition matches every \
-export. Dangerous resource kinds, such as `exec`, always need an `allow` rule. All other kinds are \
-allowed unless a rule denies them. A new policy takes effect immediately, on both exporting and \
-collecting hosts.";
+The first matching rule decides whether an export is allowed. All conditions of a rule are \
+optional, so `deny: {}` matches every export. By default, the kinds `exec`, `line`, `tar` and \
+`gzip` need an `allow` rule. All other kinds are allowed unless a rule denies them. A new policy \
+takes effect immediately, on both exporting and collecting hosts.";
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]

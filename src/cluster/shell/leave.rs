@@ -293,8 +293,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "no other voter can take over, so the cluster will have no leader until this host is \
-             back; next time, run `quorate cluster leave` before a long absence"
+            "the cluster will have no leader until this host is back; to promote a learner first, \
+             run `quorate cluster leave` next time"
         );
     }
     false

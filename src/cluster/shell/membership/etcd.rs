@@ -205,7 +205,7 @@ async fn record_cluster(agent: &Context) {
     let txn = writes::found(&cluster, &size);
     // Only errors need a retry. If the transaction's condition fails, the records already exist.
     while let Err(error) = agent.store.txn(txn.clone()).await {
-        tracing::warn!(%error, "cannot write the records of the new cluster, retrying");
+        tracing::warn!(%error, "cannot initialize the store of the new cluster, retrying");
         tokio::time::sleep(super::steps::AGAIN).await;
     }
 }

@@ -335,7 +335,9 @@ fn tell(why: &str, follows: Follows) {
     match follows {
         Follows::CreateAgain => tracing::warn!("{why}; creating the cluster again from scratch"),
         Follows::AskAgain => tracing::warn!("{why}; asking to join again"),
-        Follows::Volunteer => tracing::warn!("{why}; this host becomes a spare and can join again"),
+        Follows::Volunteer => {
+            tracing::warn!("{why}; this host is now a spare, and may become a member again later");
+        }
         Follows::GiveUp => {
             tracing::error!("{why}; this host will try to rejoin as a new member");
         }

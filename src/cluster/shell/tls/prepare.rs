@@ -129,7 +129,10 @@ fn of_authority(
         None => authority::key().map_err(|why| failed(credentials, why))?,
     };
     if issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags)) {
-        tracing::warn!("the join token belongs to a new CA; requesting a new certificate");
+        tracing::warn!(
+            "this host's certificate is from a different CA than the join token; requesting a new \
+             certificate"
+        );
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
         issued = None;
     }

@@ -172,7 +172,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
-                tracing::warn!("cannot save the access restriction of the peer port: {why}");
+                tracing::warn!(
+                    "cannot record that only members may connect to the peer port: {why}"
+                );
             }
         }
     };
