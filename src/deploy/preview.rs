@@ -112,7 +112,7 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
             // Treat this simulated export as authenticated. An export counts as authenticated if
-            // its revision is later than the revision at which etcd authentication was enabled. So
+            // its revision is at least the revision at which etcd authentication was enabled. So
             // use the highest possible revision.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };

@@ -59,7 +59,7 @@ pub enum Event {
     Touched(VertexId),
     /// Another program is writing to the object that the resource manages, such as a file, or has
     /// truncated it. The engine runs the resource as a routine check. That means that the run does
-    /// not delay convergence, unless it makes a change or ends in an error.
+    /// not delay convergence, unless it makes a change or ends in a new error.
     Written(VertexId),
     /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
     Finished {

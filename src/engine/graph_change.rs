@@ -141,7 +141,7 @@ impl Engine {
 
     /// Numbers the vertices in topological order: each gets a higher rank than its predecessors.
     /// The graph has no cycles, because quorate checks for cycles when it builds the graph. If
-    /// there were a cycle, its vertices would keep rank 0 and wait for each other forever.
+    /// there were a cycle, its vertices would wait for each other forever.
     fn rank(&mut self) {
         let edges = self.slots.iter().enumerate().flat_map(|(from, slot)| {
             slot.successors.iter().map(move |successor| (from, successor.to))

@@ -78,7 +78,7 @@ impl Locks {
         true
     }
 
-    /// Returns vertices that may be able to start now, as pairs of queue position and vertex index.
+    /// Returns vertices that may be able to start now, as pairs of ticket and vertex index.
     /// Each call removes one lock from the set `changed`, and returns the vertices at the front of
     /// that lock's queue. These vertices may still need other locks. Returns `None` when the set is
     /// empty.
@@ -98,7 +98,7 @@ impl Locks {
 
     /// Returns as many vertices from the front of a lock's queue as the lock has room for. For
     /// example, a lock with a limit of 3 and one current holder has room for 2 vertices. Each item
-    /// is a pair of queue position and vertex index.
+    /// is a pair of ticket and vertex index.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

@@ -307,8 +307,8 @@ impl Engine {
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }
-        // Next, start the vertices that need locks. A vertex leaves the lock queues only when it
-        // gets all of its locks, so no other vertex can overtake it.
+        // Next, start the vertices that need locks. A ready vertex stays in the lock queues until
+        // it gets all of its locks, so no other vertex can overtake it.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
                 if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {

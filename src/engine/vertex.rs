@@ -16,7 +16,7 @@ use crate::kind::Outcome;
 use crate::spec::{Fields, Meta, Retry};
 
 /// After this many consecutive failures with the same error, the engine treats the failure as
-/// permanent. Further failures with that error do not delay convergence.
+/// expected. Further failures with that error do not delay convergence.
 pub(super) const EXPECTED_AFTER: u8 = 3;
 
 /// The state of a watch.
@@ -72,8 +72,9 @@ pub(super) struct VertexState {
     /// Whether an event is waiting for the rate limit to allow a run. If something else triggers a
     /// run first, the flag is cleared, because that run handles the event too.
     pub(super) awaits_token: bool,
-    /// Whether the last run changed the resource. If so, the watch will probably report that change
-    /// next. Such an event is called an echo, and is exempt from the rate limit.
+    /// Whether the next watch event probably reports the last run's own change. Such an event is
+    /// called an echo, and is exempt from the rate limit. Never set for a polled resource, or after
+    /// a run that an echo triggered.
     pub(super) expects_echo: bool,
     /// Set if the upcoming run is due to a presumed echo: a watch event that the previous run
     /// caused.

@@ -95,9 +95,9 @@ impl ResourceSpec {
     /// Builds the resource, and returns all mistakes in its fields. Does nothing if the kind is
     /// unknown; `built_with` reports that error.
     ///
-    /// The built resource is cached, unless it is restricted to certain hosts. One graph file can
-    /// describe many hosts, and each agent would otherwise keep the resources of all of them in
-    /// memory.
+    /// The built resource is cached, unless it has relative input paths or is restricted to certain
+    /// hosts. One graph file can describe many hosts, and each agent would otherwise keep the
+    /// resources of all of them in memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         // Validate with placeholders for relative paths. `locate` sets the real paths later.

@@ -85,8 +85,8 @@ fn one(
 
 /// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. For
 /// a dangerous kind such as `exec`, the list must contain `power`. If an exporting host is not
-/// authenticated, the list must then contain `unauthenticated` too. Rules without `gather` have the
-/// same requirements.
+/// authenticated, the list must then contain `unauthenticated` too. Rules without `gather` need the
+/// same entries.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,

@@ -177,9 +177,9 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // The recipients are selected by labels, which go into the field `to_labels`. Some
-            // readers ignore that field, and treat a missing list of host names as "all hosts".
-            // Write an empty list, so that such readers select no host instead.
+            // The recipients are selected by labels, which go into the field `to_labels`. A missing
+            // list of host names means "all hosts". Write an empty list, so that a reader that
+            // ignores `to_labels` selects no host instead.
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;

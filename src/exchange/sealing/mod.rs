@@ -5,9 +5,9 @@
 //! Sealing always gives the same bytes for the same fields and keys. An unchanged export is
 //! therefore not written again.
 //!
-//! The ciphertext is bound to the export's host, channel, kind and name, and to the unencrypted
-//! fields. Decryption fails if someone copies the ciphertext into another export. It also fails if
-//! someone changes an unencrypted field, such as the path of a file.
+//! The ciphertext is bound to the export's host, channel, kind and name, and to its labels,
+//! recipients and unencrypted fields. Decryption fails if someone copies the ciphertext into
+//! another export, or changes any of these, such as the path of a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

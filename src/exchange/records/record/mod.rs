@@ -484,7 +484,8 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
 /// The field name under which the ciphertext of all sealed fields is stored. The name cannot
 /// collide with a real field of any resource kind.
 pub const SEALED: &str = "(sealed)";
-/// The maximum number of hosts that can decrypt one export.
+/// The maximum number of hosts that can decrypt one export. Each must be named in `to`, which has
+/// the same limit.
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
