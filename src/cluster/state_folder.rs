@@ -33,7 +33,7 @@ pub struct StateIdentity {
     /// The format version of this record.
     pub v: u32,
     /// A random ID of the directory. If an agent finds its host name in use, it compares this ID
-    /// with the ID of the name's owner. Equal IDs mean that the agent itself has restarted.
+    /// with the ID of the name's owner. Equal IDs mean a restart or a copied directory.
     /// Different IDs mean that two agents want the same name.
     pub instance: String,
     /// The host that the directory belongs to.

@@ -75,8 +75,8 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
 /// Claims a host name for this agent, and ends the host's planned absence.
 ///
 /// `seen` is the revision of an existing [`NameClaim`] to overwrite, or `None` if the name is free.
-/// The caller must first check that the existing claim has this agent's instance ID, and so comes
-/// from an earlier run of this agent.
+/// The caller must first check that the existing claim comes from an earlier run of this agent. An
+/// equal instance ID is not enough, since a copied state directory has the same ID.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {

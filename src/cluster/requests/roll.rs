@@ -69,7 +69,7 @@ pub fn next(
             Err(why) => NextRestart::Wait(why),
         };
     };
-    // Restart an unhealthy host at once. Its etcd is already down, so the restart costs no vote,
+    // Restart an unhealthy host at once. Its etcd is already down or without a leader,
     // and waiting would not help.
     if !up(first) && first.agent.is_some() {
         return NextRestart::Restart(first.host.clone());

@@ -252,9 +252,9 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // Among the spares, the controller picks the oldest offer first. After a failed
-                // join, this host's offer gets the current time, so that other spares are tried
-                // first.
+                // Among otherwise equal spares, the controller picks the oldest offer. After a
+                // failed join, this host's offer gets the current time, so that other spares are
+                // tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),

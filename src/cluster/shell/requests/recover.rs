@@ -24,7 +24,7 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             // directory. If the user provides the certificates, that directory has none.
             //
             // In that case, rely on the check that `lost` has just made. Put this host into the
-            // field `from`, which lets the recovery proceed without asking the voters.
+            // field `from`, which lets the recovery proceed without answers from the voters.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

@@ -138,8 +138,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
 
 /// Rejects the start if a wrong name lookup would lead to a second cluster. A host ignores seeds
 /// that point to itself, and creates a cluster if no seed remains. Suppose the only seed of h2 is
-/// h1, but on h2 the name h1 resolves to h2. Without this check, h2 would create a cluster of its
-/// own.
+/// h1, but on h2 the name h1 resolves to 127.0.1.1. Without this check, h2 would create a cluster
+/// of its own.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {

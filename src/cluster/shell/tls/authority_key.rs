@@ -67,10 +67,10 @@ async fn take_again(agent: &Context) {
     }
 }
 
-/// Records the digest of this host's public key in the store. Without that record, the host's
-/// certificates could not be revoked. Normally, a voter writes the record when it issues a
-/// certificate. But a host that holds the CA's key may have issued its own certificate, so it
-/// writes the record itself.
+/// Records the digest of this host's public key in the store. A certificate can be revoked only if
+/// its key is recorded. Normally, a voter writes the record when it issues a certificate. But a
+/// host that holds the CA's key may have issued its own certificate, so it writes the record
+/// itself.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()

@@ -95,7 +95,7 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
                 // Notify the state machine again after every probe, because it ignores
-                // notifications while etcd is starting.
+                // notifications while it spawns etcd.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {
