@@ -24,8 +24,8 @@ const RUNNING: &str = "running.json";
 /// The directory of the input files.
 const FILES: &str = "files";
 /// A host abandons a deploy if it loses contact with its cluster after applying the deploy. It
-/// remembers this many abandoned deploys. That is enough, because the store keeps only the 50
-/// newest deploys.
+/// remembers this many abandoned deploys. The store keeps the same number of deploys, plus any
+/// older ones that a host still needs.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;

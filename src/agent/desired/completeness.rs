@@ -30,7 +30,7 @@ pub(in crate::agent) struct Completeness {
     /// Whether exports of other hosts may be missing in the graph.
     pub(in crate::agent) is_lacking: bool,
     /// Whether the graph has a directory with `purge`. The purge has to wait for all exports, or it
-    /// would remove the files that belong to missing exports.
+    /// would remove the files that belong to missing exports. Valid only while `is_lacking` is set.
     pub(in crate::agent) has_waiting_purge: bool,
 }
 

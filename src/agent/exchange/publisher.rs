@@ -40,9 +40,10 @@ const REFRESH: Duration = Duration::from_secs(20);
 /// The pause after an error. The publisher has to poll, because no event signals that the store
 /// accepts writes again.
 const RETRY: Duration = Duration::from_secs(1);
-/// The shortest time between two writes of this host's convergence status to the store.
+/// The usual minimum time between two writes of this host's convergence status to the store.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// If the host is busy for less than this time, the store keeps showing it as converged.
+/// If a new deploy or a changed export makes the host busy for less than this time, the store keeps
+/// showing the host as converged.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a call to the store. A write that times out may still succeed. In that case,
 /// the follower (the task that watches the store) reports the write to the publisher.
@@ -391,8 +392,8 @@ impl Publisher {
                     // Delay the "busy" record after a new deploy. Most deploys finish within the
                     // delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // The exports are unchanged, so a local event has made this host busy, and
-                    // other hosts are not affected. Write the "busy" record immediately.
+                    // The exports are unchanged, so the cause is probably local to this host. Write
+                    // the "busy" record immediately.
                     Some(_) if before.exports == record.exports => now,
                     // A changed export can make all hosts busy at once, and most of them converge
                     // again quickly. The delay avoids a burst of short-lived "busy" records.

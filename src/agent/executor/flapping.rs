@@ -90,8 +90,8 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A run without changes does not prove that the conflict is over. Each repair triggers
-            // the resource's own watch, and so causes such a run. So act as if this run had not
+            // A run without changes does not prove that the conflict is over. A repair can trigger
+            // the resource's own watch, which causes such a run. So act as if this run had not
             // happened: subtract the 1 that `delay` added for it.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);

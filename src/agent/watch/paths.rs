@@ -398,7 +398,8 @@ impl PathRegistry {
     }
 
     /// Whether the directory is a path that was passed to [`PathRegistry::add`], or an ancestor of
-    /// one. Returns false for a directory that was only found by listing a watched tree.
+    /// one. With `Scope::Entry`, only the ancestors count. Returns false for a directory that was
+    /// only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
