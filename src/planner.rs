@@ -58,12 +58,11 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// Whether the graph is complete. False if a problem, such as a conflict, keeps an export out
-    /// of the graph. An earlier run may have created files from that export, and the agent must
-    /// leave those files alone.
+    /// False if a problem, such as a conflict, keeps out an export that this host may have applied
+    /// earlier. The agent must then leave the files from that export alone.
     pub(crate) is_whole: bool,
-    /// True if the planner reused the previous graph. Only the field values of collected resources
-    /// may have changed. The graph file and the exports that it declares are the same as before.
+    /// True if the planner reused the previous graph. Only the fields and meta parameters of
+    /// collected resources may have changed. The graph file and its exports are the same as before.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,

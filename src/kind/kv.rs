@@ -76,7 +76,7 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 }
 
 /// The settings that are compared to find conflicts between resources. If the field `skiplessthan`
-/// is set, the resource only ever raises the stored value, so it never conflicts.
+/// is set, no conflict is reported: except on a refresh, the resource only raises the stored value.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),

@@ -310,13 +310,13 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Must be used to rename a temporary file into place. The file watcher then knows that this
-    /// resource caused the event, and does not trigger another run.
+    /// Tells the file watcher that this resource renames a temporary file into place, so that the
+    /// event does not trigger another run. Use it only if no other user can write to the file.
     pub mover: MoveAnnouncer,
     /// A cache of the directory that the previous run on this thread opened.
     pub ways: OpenDirectories,
     /// The directory that the resource's path must stay inside, as a normalized absolute path.
-    /// Collected resources get this limit, because the exporting host can influence their paths.
+    /// A collect rule can set this limit, because the exporting host can influence the path.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,

@@ -45,8 +45,8 @@ impl OwnMoves {
     }
 }
 
-/// Adds an entry to [`OwnMoves`] whenever a resource renames a file into place. The resource then
-/// does not get an event for its own rename.
+/// Lets a resource add an entry to [`OwnMoves`] when it renames a file into place. The resource
+/// then does not get an event for its own rename.
 #[derive(Clone, Debug, Default)]
 pub struct MoveAnnouncer(Option<(OwnMoves, u64)>);
 

@@ -1,5 +1,5 @@
-//! Compiled expressions and templates. Their source text always comes from this host's own files,
-//! never from an export, so an exporting host cannot inject code.
+//! Compiled expressions and templates. Their source text always comes from files on this host. The
+//! values of an export are only data, and are never compiled.
 
 use thiserror::Error as ThisError;
 

@@ -3,10 +3,10 @@
 
 use std::ops::Range;
 
-/// The maximum number of bends in all edges together. A larger graph is drawn with straight edges.
+/// The maximum number of bends in all edges together. If more are needed, all edges are straight.
 ///
 /// The picture shows resources as boxes in columns. To pass between the boxes, an edge bends in
-/// each column that it crosses. A huge graph would thus need millions of bends.
+/// each column that it crosses. A huge graph could thus need millions of bends.
 const BENDS_MAX: usize = 20_000;
 
 /// The number of sweeps over all columns, forwards and backwards. Each sweep sorts the boxes of a

@@ -88,9 +88,9 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The watch fell behind, so all entries must be read again. The store works, so
+                // The watch fell behind, so all keys must be listed again. The store works, so
                 // send no `Lost` event. But still pause below: if the watch kept falling behind,
-                // this loop would reread all entries nonstop.
+                // this loop would list all keys nonstop.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };

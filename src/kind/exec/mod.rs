@@ -1,8 +1,8 @@
 //! The kind `exec`: runs a command. Guards are conditions, such as `ifcmd` or `creates`, that can
 //! prevent the command from running.
 //!
-//! Without a guard, the command runs when the resource starts, and whenever another resource
-//! notifies it. It also runs after each event from `creates`, `mtimes`, `watchfiles` or `watchcmd`.
+//! If the guards allow it, the command runs when the resource starts or is notified, and after each
+//! event from `creates`, `mtimes`, `watchfiles` or `watchcmd`.
 //!
 //! If the field `shell` is set, that shell interprets the command. If the field `args` is set, the
 //! arguments are passed unchanged. With neither field, the command is split at white space, and

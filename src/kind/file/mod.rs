@@ -11,7 +11,7 @@
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
 //! earlier in the path is followed only if it is trusted. A trusted link belongs to root or to the
-//! agent's user, or is in a directory that only these two users can write to.
+//! agent's user, or is in a directory that one of them owns and nobody else can write to.
 
 mod content;
 mod effects;

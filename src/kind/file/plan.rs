@@ -27,8 +27,8 @@ pub(super) enum State {
     Exists,
     /// The object is removed if it exists.
     Absent,
-    /// `state` is not set. A missing file is created only if the resource says what the file must
-    /// contain.
+    /// `state` is `undefined` or not set. A missing file is created only if the resource says what
+    /// the file must contain.
     Undefined,
 }
 
