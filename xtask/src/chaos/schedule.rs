@@ -248,8 +248,8 @@ impl World {
     }
 
     /// The actions that can come next. While two or more faults are active, further faults are
-    /// rarely offered. If faults piled up, the cluster would stop answering, and the test would
-    /// have no responses to check.
+    /// offered only one time in four, except for killing all nodes. If faults piled up, the cluster
+    /// would stop answering, and the test would have no responses to check.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));

@@ -142,9 +142,9 @@ impl Bench {
         self.rows.push(row);
     }
 
-    /// Adds three latency rows to the table. The first two are p50 and p99 over all hosts and
-    /// rounds. The third takes only the worst latency of each round, and shows the median of these
-    /// values. `limit` is the baseline, measured with one plain watch per host.
+    /// Adds latency rows to the table. The first two are p50 and p99 over all hosts and rounds. If
+    /// `n` is above 1, a third row shows the median of each round's worst latency. `limit` is the
+    /// baseline, measured with one plain watch per host.
     fn add_times(
         &mut self,
         names: [&'static str; 3],
