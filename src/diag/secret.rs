@@ -58,10 +58,11 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Names of resource kinds that are harmless as a heading. In a graph file, a line such as `timer:`
-/// starts the list of resources of that kind. Without this exception, the heading would count as a
-/// secret field, and everything below it would be hidden. Kinds such as `file` need no exception,
-/// because they are in [`HARMLESS`].
+/// Resource kinds whose names must not be mistaken for secret fields.
+///
+/// Logs hide everything under a YAML key that is missing from [`HARMLESS`]. But in a graph file, a
+/// line such as `timer:` only starts the list of resources of that kind. Other kinds, such as
+/// `file`, are already in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
@@ -144,9 +145,10 @@ impl Indent {
         }
     }
 
-    /// Returns the column that separates this line from its parent key: the parent must start
-    /// further left. Usually, that is the column at which this line starts. For a list item, it is
-    /// one column further right, because YAML allows the parent key in the same column as the dash.
+    /// Returns the indentation limit for this line's parent key: the parent must be indented less.
+    ///
+    /// Usually, the limit is this line's own indentation. For a list item, the limit is one more,
+    /// because YAML allows the parent key to start in the same column as the dash.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

@@ -301,9 +301,9 @@ impl Engine {
     }
 
     fn start_ready(&mut self, now: Timestamp) {
-        // This loop does not need to recompute the vertex states after each vertex. Starting a
-        // vertex only takes it from pending to running, and its successors wait in both states. So
-        // the other vertices stay ready.
+        // There is no need to recompute the set `ready` inside this loop. Starting a vertex affects
+        // no other vertex: its successors were waiting for it before, and they keep waiting while
+        // it runs.
         while let Some(at) = self.ready.pop_first() {
             self.start(now, at);
         }

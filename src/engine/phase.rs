@@ -10,8 +10,8 @@ pub(super) struct Run {
     /// watch event, increments that counter. If the counter is higher when this run ends, the
     /// vertex must run again.
     pub(super) covered_reasons: u64,
-    /// Whether the resource had an earlier change that its successors have not been notified of.
-    /// When a run starts, it takes over this flag from the vertex.
+    /// The resource changed before this run, and its successors still need to be notified. The flag
+    /// is moved here from the vertex when the run starts.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

@@ -46,9 +46,10 @@ impl Timers {
         self.removed_runs.remove(&(due, resource.clone()));
     }
 
-    /// Records that a wake-up has arrived. The wake-up may answer an older request, so the latest
-    /// request can no longer be assumed to be pending. [`Timers::next_wake_up`] will therefore make
-    /// a new request.
+    /// Records that a wake-up has arrived, so that [`Timers::next_wake_up`] requests the next one.
+    ///
+    /// This may repeat a request, if the wake-up came late and was meant for an earlier one. That
+    /// is harmless, because each request replaces the previous one.
     pub(super) fn woken(&mut self) {
         self.requested = None;
     }

@@ -60,9 +60,9 @@ pub(super) struct VertexState {
     /// How many triggers have been handled, out of the total in the field `reasons`. A finished run
     /// has handled all triggers that arrived before it started.
     pub(super) covered_reasons: u64,
-    /// The refreshes that still need a successful run. Maps the sending resource to the value that
-    /// the counter `reasons` had when the refresh arrived. A run records the same counter when it
-    /// starts. Comparing the two numbers shows whether the refresh arrived in time for that run.
+    /// The refreshes that still need a successful run. The key is the resource that sent the
+    /// refresh. The value says when the refresh arrived, as a reading of the counter `reasons`. A
+    /// run handles only the refreshes that arrived before it started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -213,9 +213,9 @@ impl VertexState {
         self.is_dirty() || self.awaits_token
     }
 
-    /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. A
-    /// scheduled retry is then unnecessary, and so is a separate run for an event that the rate
-    /// limit has delayed. If the last run failed, the retry count is reset.
+    /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. The
+    /// new run replaces any scheduled retry. It also handles any event that the rate limit has
+    /// delayed. If the last run failed, the retry count is reset.
     pub(super) fn add_reason(&mut self) {
         self.reasons += 1;
         (self.awaits_token, self.routine_check) = (false, false);
@@ -269,9 +269,9 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Whether the rate limit applies depends on the result of this run, so postpone the
-            // event until then. A run that makes a change has probably caused the event. Such an
-            // event is exempt from the limit.
+            // The event arrived during a run, so postpone it until the run ends. If the run reports
+            // a change, the run itself probably caused the event. In that case, the event will be
+            // exempt from the rate limit.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {

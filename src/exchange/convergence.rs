@@ -121,9 +121,9 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
 /// Formats the checksum over all exports as a short text. Hosts compare this text to check that
 /// they have seen the same exports.
 ///
-/// To compute `all`, call [`sum_of_set`] for each host and add up the results. That function uses
-/// only the version of a host's exports, not their content. So hosts can compare the text even if
-/// they watch different kinds.
+/// To compute `all`, call [`sum_of_set`] for each host and add up the results. The checksum covers
+/// the version of each host's exports, not their content. The content would not be comparable,
+/// because each host reads only the resource kinds that it collects.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
     // Shorten the digest, because every host writes it to the store. Half of the checksum is enough

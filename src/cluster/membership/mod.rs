@@ -62,8 +62,9 @@ pub enum Event {
     /// No member answers yet. The event's message says which members were tried and why they
     /// failed. The current command continues.
     Silent,
-    /// A member has rejected this host, or that member belongs to another cluster. The current
-    /// command continues to retry.
+    /// Something other than a missing answer blocks the current command, which keeps trying. For
+    /// example, a member rejects this host, or a seed belongs to another cluster. The event's
+    /// message gives the reason.
     Barred,
     /// The key that reserves this host's name in the store has expired or was written again. The
     /// host's offer to run etcd expires together with that key, so the offer must be written again.

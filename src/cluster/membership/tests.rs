@@ -347,9 +347,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // Let the join fail a second time. The host must then wait only 5 s, as after a single failure.
-    // The first failure does not count, because the host then restarted etcd and continued the same
-    // join.
+    // Above, the host could not cancel its join, so it restarted etcd to continue. That attempt
+    // must not count as a failed join. To check this, let the join time out again. The delay before
+    // the next join must be 5 s, as after a single failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

@@ -37,8 +37,8 @@ pub(super) async fn run(agent: Arc<Context>) {
 
 /// Waits until the controller reports that no host is joining.
 ///
-/// If this host can run etcd, the report must also list this host. Otherwise, the controller has
-/// not noticed this host yet, and may be about to add it.
+/// A host that can run etcd ignores reports that do not mention it. Such a report means that the
+/// controller has yet to notice this host, and may still add it as a member.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

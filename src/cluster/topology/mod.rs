@@ -153,8 +153,9 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the store has the public key of every member. If so, every member should also have a
-    /// member certificate, because both features came with the same quorate version.
+    /// Whether the store has the public key of every member. If so, it is safe to require member
+    /// certificates from peers. Every quorate version that publishes its key also requests such a
+    /// certificate.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }

@@ -206,9 +206,9 @@ fn events_caused_by_a_run_itself_need_no_token() {
     assert_eq!(healed, 5);
 }
 
-/// When a run changes a resource, the watch usually reports that change as an event. The rate limit
-/// exempts such an event. If the event turns out to be external, it must count against the limit
-/// after all.
+/// After a run has changed a resource, the engine assumes that the next watch event reports that
+/// change. So the event is exempt from the rate limit. In this test, the assumption is wrong: each
+/// event comes from an edit by another program. These events must still use up the limit.
 #[test]
 fn foreign_event_mistaken_for_an_echo_costs_a_token() {
     let mut world = TestEngine::settled("a@limit/5000/4");

@@ -279,9 +279,10 @@ impl Schedule {
         vertices.get(pick % vertices.len().max(1)).map(|(vertex, _)| vertex.clone())
     }
 
-    /// Reports to the engine that one of its inactive watches is active now. If all watches are
-    /// already active, sometimes repeats the report for one of them. A real agent does that after
-    /// it has replaced a watch.
+    /// Picks a vertex that has no active watch, and reports to the engine that the watch is set up.
+    ///
+    /// If there is no such vertex, this function sometimes repeats the report for an active watch.
+    /// A real agent sends such a repeat after it has replaced a watch.
     fn arm(&mut self, pick: usize) -> Result<(), String> {
         let vertices = self.model.vertices();
         let unarmed: Vec<_> = vertices.iter().filter(|(_, armed)| !armed).collect();
@@ -342,9 +343,10 @@ impl Schedule {
         Ok(())
     }
 
-    /// Answers all commands until the engine converges, and ends every run with the result `end`.
-    /// Polling can keep the engine from ever converging. So if the graph has a vertex with `poll`,
-    /// the function already returns when no work is left.
+    /// Answers all commands until the engine converges. Every run ends with the result `end`.
+    ///
+    /// If a vertex uses `poll`, the engine may never report convergence. In that case, it is enough
+    /// that the engine has nothing to do at the moment, apart from routine checks such as polls.
     fn settle(&mut self, end: End) -> Result<(), String> {
         self.send(Event::Complete(true))?;
         for _ in 0..10_000 {

@@ -32,9 +32,11 @@ struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
     drop: SuddenDrop,
-    /// The exports that are currently in effect, if the rule has a `wait` setting. While this field
-    /// is `None`, the rule applies changes without waiting. The field stays `None` until all
-    /// exports are known. A change to the graph file or the site settings resets it to `None`.
+    /// For a rule with `wait`: the exports that the rule keeps using while it delays a change.
+    ///
+    /// `None` means that the rule applies changes immediately. This is the case until all exports
+    /// have been read. The field is also reset when the configuration changes, such as the graph
+    /// file.
     settled: Option<Settled>,
 }
 
@@ -251,9 +253,9 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
     }
 }
 
-/// Lets a rule keep its current resources, for example after their exports have disappeared.
-/// Converts each resource that the rule applies now back into a [`Candidate`] for the next graph.
-/// Leaves out resources that are being removed or are no longer permitted.
+/// Returns the rule's current resources as candidates for the next graph. This lets a rule keep its
+/// resources, for example after their exports have disappeared. Resources that are being removed or
+/// are no longer permitted are left out.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
     let again = |one: &Collected| {
@@ -280,9 +282,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 /// Whether every host that exports this resource is barred. A host is barred if it is
 /// decommissioned, or if the export policy denies its export.
 ///
-/// The policy check needs the name of the export, and this function uses the resource's name for
-/// that. The two names can differ if the rule renames or gathers exports. For such a rule, only
-/// decommissioned hosts count as barred.
+/// The policy is not checked if the rule renames or gathers exports. The check needs the name of
+/// the export, and with such a rule, the resource may have a different name.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();

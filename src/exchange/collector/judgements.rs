@@ -129,10 +129,10 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // An export that is encrypted for other hosts normally stays out of the list
-                // `held`. An excluded export (XC14) is the exception, because `hold::freeze` looks
-                // for it there. Otherwise, `freeze` would assume that the export was withdrawn, and
-                // would keep the resource.
+                // Exports that are encrypted for other hosts get their own list. But an excluded
+                // export (XC14) always goes into the list `held`. A rule with `gone: freeze` keeps
+                // a resource after its export has disappeared. It must not keep the resource of an
+                // excluded export, and `hold::freeze` searches only `held` for such exports.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

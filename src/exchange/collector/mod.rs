@@ -102,8 +102,8 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// The default is meant for exports that were read from a file. The store may have exports that
-    /// the file lacks. So the default does not claim that the exports are complete.
+    /// Returns the value for a list of exports that may be incomplete, such as a saved copy. An
+    /// export that is missing from such a list does not count as withdrawn.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
@@ -381,9 +381,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // Add the exports that are encrypted for other hosts only now, after `removal::remove`. An
-        // entry in `held` can prevent the removal of a resource, and these exports must not prevent
-        // any removal.
+        // This line must come after `removal::remove`. An entry in `held` can prevent the removal
+        // of a resource. Exports that are encrypted for other hosts must not have that effect.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

@@ -154,8 +154,9 @@ pub struct Collection {
     /// The time at which the caller must run the next step, even if no input changes. The clock is
     /// the same as for the `now` argument of [`super::Collector::step`].
     pub next_look: Option<Duration>,
-    /// The removals to save for the next start of the agent. The restarted agent carries out such a
-    /// removal only if the matching export has disappeared.
+    /// Instructions for removing the collected resources, which the agent saves on disk. An export
+    /// may be withdrawn while the agent is stopped. After a restart, the agent uses this list to
+    /// remove the resource that came from that export.
     pub pending_removals: Vec<Collected>,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,

@@ -163,9 +163,9 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // The export of this resource may still exist, but be rejected now. So search the rejected
-    // exports. Compare only kind and host. The names may differ, because the rule can rename
-    // exports and may have been edited in the meantime.
+    // Perhaps the export of this resource was not withdrawn, but rejected by this host. Look for it
+    // in `held`, by kind and exporting host. The name is no help: the rule can rename exports, and
+    // may have been edited since it collected the resource.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -188,16 +188,16 @@ fn removal(
     if context.known.now { Removal::Goes } else { Removal::Stays }
 }
 
-/// Lists the removals to save on disk for the next start of the agent. A removal is a resource such
-/// as a file with `state: absent`. The restarted agent applies it if the matching export has
-/// disappeared.
+/// Lists the removals to save on disk, in case an export is withdrawn while the agent is stopped. A
+/// removal is the opposite of a collected resource. For a file, it is the same file with
+/// `state: absent`.
 ///
-/// The list has a removal for each collected resource whose rule has `gone: remove`. The parameter
-/// `before` holds the previous list, whose unfinished removals are kept too. There are two
-/// exceptions:
-/// - This host's own exports are left out. They can be missing from the store after a restart,
-///   until the agent publishes them again.
-/// - A removal is left out if one of its fields may be secret. Secrets must not reach the disk.
+/// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
+/// - This host exported the resource. Its own exports can be missing from the store after a
+///   restart, until the agent publishes them again.
+/// - The removal has a field that may be secret. Secrets must not reach the disk.
+///
+/// The result also keeps the unfinished removals from the previous list, the parameter `before`.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

@@ -103,9 +103,9 @@ impl CompiledRule {
                 let text = format!("the path {} is outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // The next arm keeps an export from changing the mode, owner or group of the directory
-            // `within` itself. Skip that check if the rule sets the path. The rule's author, not
-            // the exporting host, is then responsible for where the path points.
+            // The rule sets the path, so the rule's author is responsible for where it points. The
+            // export may then set a mode, owner or group even on the rule's target directory. For
+            // other rules, `rights` forbids that.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {

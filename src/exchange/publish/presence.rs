@@ -81,8 +81,8 @@ pub enum PresenceState {
 /// Finds out who owns the host's presence record.
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
-/// has not published yet. It serves to detect a second agent that runs on a copy of the state
-/// directory. Such an agent gives itself away by publishing after that revision.
+/// has not published yet. A second agent with a copy of the state directory has the same identity
+/// as this agent. It is detected if it has published after the revision `written`.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,

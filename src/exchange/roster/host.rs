@@ -139,8 +139,7 @@ impl Host {
         }
     }
 
-    /// Stops using the host's exports, but keeps those that belong to one of the given topics. A
-    /// topic is a pair of channel and kind.
+    /// Stops using this host's exports whose topic (channel and kind) is not in `slots`.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));

@@ -150,9 +150,9 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Each record carries a version number (generation) from 1 to 4. The roster uses a host's
-    // records only after the host has announced a version at least as high. Below, h1 and h2 end by
-    // announcing version 5, which covers all their records.
+    // Give each record a version number (generation) from 1 to 4. A record of version N is used
+    // only after its host has announced version N or higher. The last announcement of h1 and h2 is
+    // version 5 (see below), so all their records become usable.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -224,9 +224,10 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
     (roster, Snapshot { entries: store.into_values().collect(), revision: 1 })
 }
 
-/// The exports that the roster currently offers, except those of h10. In this test, h10 never
-/// announces that its exports are complete. For such a host, the roster's result depends on the
-/// order of the changes, so it cannot be compared.
+/// The exports in `roster`, except those of h10.
+///
+/// A test checks that the order of changes does not affect the resulting exports. That holds only
+/// for hosts that announce that their exports are complete, and h10 never does.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()

@@ -27,8 +27,10 @@ const POLL: Duration = Duration::from_millis(30);
 /// If this many consecutive polls return the same member list, etcd is assumed to have read its
 /// whole write-ahead log.
 const SAME: u32 = 5;
-/// How long to wait for etcd to apply its log, if etcd does not report its progress. This is ample.
-/// A running etcd saves its database ten times a second, which leaves only a few entries to apply.
+/// How long to let etcd replay its log at startup, if etcd does not report its progress.
+///
+/// Two seconds are ample. etcd replays only the entries that are missing from its database. These
+/// are few, because etcd saved the database ten times a second until it stopped.
 const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);

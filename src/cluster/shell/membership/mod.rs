@@ -122,8 +122,9 @@ struct MembershipRunner<'a> {
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// The [`NameClaim`] that this host held when it offered to run etcd. The next field, `lost`,
-    /// waits for the end of that claim.
+    /// This host's reservation of its name in the store, as of its last offer to run etcd. The
+    /// offer expires together with the reservation. The future in the field `lost` completes when
+    /// the reservation expires or is replaced.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

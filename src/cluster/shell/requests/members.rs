@@ -59,10 +59,10 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // A transaction that had to be sent again counts as a success, even if it was not applied.
-        // The first attempt may have delivered the command, with only the response lost. The target
-        // agent may then have obeyed and exited. The second attempt would fail in that case,
-        // because the transaction requires that agent to be running.
+        // The transaction applies only while the target agent is running. Suppose that it delivers
+        // the command, but the response is lost. The target agent obeys and exits. The store client
+        // then repeats the transaction, which no longer applies. So treat a repeated transaction as
+        // a success.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

@@ -19,12 +19,14 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after this agent has stopped, and first asks the other voters
-            // whether the quorum is lost. To connect, it needs a certificate from the state
-            // directory. If the user provides the certificates, that directory has none.
+            // The recovery runs after this agent has stopped, and asks the other voters again
+            // whether the quorum is lost. For that, it needs a certificate from the state
+            // directory. If the user provides the certificates, that directory has none, and the
+            // recovery would fail.
             //
-            // In that case, rely on the check that `lost` has just made. Put this host into the
-            // field `from`, which lets the recovery proceed without answers from the voters.
+            // The option `--from` lets the recovery proceed without answers from the voters. So in
+            // that case, act as if the user had passed `--from` with this host's name. Do so only
+            // if the call to `lost()` above has confirmed the loss of the quorum.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

@@ -62,9 +62,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // `server` runs `etcd --version`, usually at the lowest CPU priority. Use normal priority if
-    // this host creates the cluster or restarts as a member, because other hosts are waiting for
-    // it.
+    // `server()` runs `etcd --version`, usually at the lowest CPU priority. But other hosts may be
+    // waiting for this host to create the cluster or to return as a member. In those two cases, use
+    // normal priority.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {

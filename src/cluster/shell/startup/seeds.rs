@@ -46,8 +46,10 @@ pub(crate) struct Sorted {
     pub(crate) mistaken: Vec<Url>,
 }
 
-/// Resolves each seed and drops the seeds that correctly point to this host. The rest are split
-/// into the two lists of [`Sorted`].
+/// Resolves the seeds to find out which of them are other hosts.
+///
+/// A seed that is this host itself is dropped, because a host cannot join through itself. A seed
+/// that names another host but resolves to this host goes into [`Sorted::mistaken`].
 pub(crate) async fn sort(seeds: Vec<Url>, listen: &[SocketAddr], names: &Names) -> Sorted {
     let found = join_all(seeds.iter().map(addresses)).await;
     let mut sorted = Sorted::default();
@@ -83,8 +85,9 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     // Debian maps the host's own name to 127.0.1.1, even if etcd listens on another address. So a
     // seed that resolves to 127.0.1.1 may be this host.
     //
-    // Do not assume the same for other loopback addresses, which may come from a mistake. A host
-    // ignores seeds that point to itself, and without seeds it would create a second cluster.
+    // Other loopback addresses get no special treatment. Suppose that a wrong line in `/etc/hosts`
+    // maps the only seed to 127.0.0.1. If this host took that seed for itself, it would drop the
+    // seed and create a second cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

@@ -160,9 +160,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Check all hosts, not only the current members, since a host may become a member
-            // later. A host without a public key in its record runs an older quorate. That version
-            // never requests a member certificate, so requiring one would lock the host out.
+            // Before requiring member certificates from peers, make sure that no host runs an older
+            // quorate, which never requests one. Such a host has no public key in its record. Check
+            // all hosts, because any of them may become a member later.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

@@ -192,10 +192,9 @@ impl Credentials {
 
     /// Adds these CAs to the file that lists the replaced CAs.
     ///
-    /// The list is needed when the agent restarts. The agent compares the CA in its join token with
-    /// the issuer of its certificate. If they differ, the agent assumes that the token is newer and
-    /// discards the certificate. The list prevents this for an old token, whose CA has been
-    /// replaced.
+    /// The list lets a restarting agent recognize an outdated join token. A token names a CA. If a
+    /// different CA issued the host's certificate, the agent normally discards the certificate and
+    /// joins again. But if the token's CA is on the list, the agent keeps the certificate.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();

@@ -30,9 +30,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// A status up to this age counts as current.
 const MOMENT: Duration = Duration::from_millis(200);
-/// The agent concludes that this host was removed from the cluster after this many probes in a row
-/// have not found the host in etcd's member list. One probe is not enough, because a list may be
-/// outdated.
+/// How many probes in a row must find this host missing from etcd's member list. Only then does the
+/// agent treat the host as removed. One probe is not enough, because a list may be outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.

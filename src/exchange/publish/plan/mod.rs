@@ -491,12 +491,12 @@ fn texts(value: &Value) -> usize {
     }
 }
 
-/// Splits the operations into transactions.
+/// Splits a large change of this host's exports into several transactions.
 ///
-/// Other hosts must not apply a half-finished change. When they see a record with the next version
-/// number (generation), they wait for the last transaction. So the first transaction must write
-/// such a record. If the change consists only of deletions, this function adds a write for that
-/// purpose.
+/// Other hosts must not apply the change while it is half finished. Each written record carries the
+/// new version number (generation) of the exports. A host that sees the new number waits until the
+/// change is complete. A deletion carries no number, so the first transaction must contain a write.
+/// If the change has only deletions, this function adds a write.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -20,9 +20,10 @@ pub use crate::spec::rule::Lifetime as Life;
 use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
-/// The basic format version. Publisher records and presence records always use it. An export record
-/// uses it unless the export needs a newer feature, such as a list of recipients. An older agent
-/// would ignore that feature. The higher version makes such an agent skip the whole record.
+/// The basic format version. Publisher records and presence records always use it.
+///
+/// An export record gets a higher version if it needs a newer feature, such as a list of
+/// recipients. An older agent then skips the whole record, instead of ignoring only that feature.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
