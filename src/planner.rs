@@ -247,8 +247,9 @@ impl Planner {
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
 
-    /// Informs the planner that the program of its last plan has moved to a new address. The
-    /// planner recognizes a program by its address. The content must be unchanged.
+    /// Makes the planner treat `program` as the program of its last plan. The two must have equal
+    /// content. The planner compares programs by pointer, so it would not recognize a copy in a new
+    /// `Arc` without this call.
     pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
         self.collector.program_is_now(program);
         if let Some(of) = &mut self.made_of {

@@ -81,9 +81,9 @@ pub(super) fn local_vertex(
     })
 }
 
-/// Returns the resource without any state from earlier runs, so that a changed resource starts
-/// clean. An unchanged resource does not lose its state: [`Graph::keep`] later replaces it with its
-/// counterpart from the previous graph.
+/// Returns the resource without any state from earlier runs. Every resource of a new graph starts
+/// clean in this way. Afterwards, [`Graph::keep`] takes over the unchanged resources from the
+/// previous graph, together with their state.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }

@@ -357,9 +357,9 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // Find out whether the `exec` resource remembers having run its command. Run the resource
-    // without a refresh, so that `refreshonly` skips the command. The resource then sends a default
-    // value for `stdout` only if it remembers no earlier run.
+    // Find out whether the `exec` resource remembers having run its command. Without a refresh,
+    // `refreshonly` skips the command. A resource that remembers an earlier run then sends nothing.
+    // A new resource sends a default value for `stdout`.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

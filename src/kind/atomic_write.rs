@@ -82,9 +82,9 @@ pub(super) fn replace_if<'a>(
         let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
         match &old {
             Some(old) => carry(old, &file)?,
-            // The new file should get exactly `mode`, but the umask may have cleared some bits.
-            // Restore them. If the file's permissions are anything other than `mode` minus the
-            // umask, they come from the directory's default ACL. In that case, leave them alone.
+            // The new file should get exactly `mode`, so restore the bits that the umask cleared.
+            // The guard checks that the umask alone explains the current permissions. Any other
+            // permissions come from the directory's default ACL, and are left alone.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }

@@ -123,9 +123,11 @@ impl OpenDirectories {
         })))
     }
 
-    /// Locks the directory that is in the cache, waiting for other threads if necessary. The lock
-    /// is held until the directory leaves the cache. So the next resources in the same directory
-    /// need not wait again.
+    /// Locks the cached directory, so that other threads do not modify it at the same time. May
+    /// wait for another thread to release the lock.
+    ///
+    /// This thread keeps the lock until the directory leaves the cache. It can thus write several
+    /// files in that directory and wait only once.
     pub(super) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()

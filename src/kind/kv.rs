@@ -162,9 +162,11 @@ enum Tried {
     Done(Outcome),
     /// The store rejected the write, because the key changed after the read.
     ///
-    /// This run itself may have changed the key. If the answer to a write is lost, the write is
-    /// sent again, and the store may reject the repeat. So after a repeated write, this variant
-    /// holds a description of the change, which the run may have to report.
+    /// The write may still have taken effect. Suppose the store applies it, but the answer is lost.
+    /// The client sends the write again, and the store rejects this duplicate.
+    ///
+    /// If the write was sent more than once, the variant holds its outcome message, such as "value
+    /// set". The run reports that message if the next attempt finds the key already correct.
     Refused(Option<String>),
 }
 
@@ -212,9 +214,9 @@ impl Kv {
         let mut unsure = None;
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
-                // The key has the wanted value, but this run may have written that value itself.
-                // `unsure` is set if the previous attempt may have succeeded although its answer
-                // was lost (see `Tried::Refused`). In that case, report a change.
+                // The key is already correct. If `unsure` is set, the previous attempt lost the
+                // answer to its write (see `Tried::Refused`). Assume that this write corrected the
+                // key, and report a change.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }

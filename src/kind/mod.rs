@@ -202,9 +202,8 @@ impl Kind {
     /// Identifies what the resource manages, such as a store key or one line of a file. Returns
     /// `None` for a whole file or directory, whose path is available from [`Resource::hints`].
     ///
-    /// When an export is withdrawn, the collecting host may remove what the export created. The
-    /// host first compares these results, so that it spares anything that another resource still
-    /// manages.
+    /// Used to detect that two resources manage the same thing. For example, a host that cleans up
+    /// after a withdrawn export must not remove a key that another resource still manages.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -405,17 +404,17 @@ impl PathsInGraph {
         PathsInGraph { whole, ..self }
     }
 
-    /// Sets whether the graph is known to name all files that this host collected earlier. Such
-    /// files can be missing from the graph if the state directory was lost or `--collect` was
-    /// omitted. Pass false in those cases.
+    /// Sets the value of [`PathsInGraph::is_sure`]. Pass false if the graph might lack files that
+    /// this host collected earlier. That can happen if the state directory was lost or `--collect`
+    /// was omitted.
     #[must_use]
     pub fn as_sure(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether the graph is known to name all files that this host collected earlier (see
-    /// [`PathsInGraph::as_sure`]). While this is false, `purge` spares the files that it found on
-    /// its first run, and removes only files that appear later.
+    /// Whether `purge` can trust the graph. Returns false if the graph might lack files that this
+    /// host collected earlier (see [`PathsInGraph::as_sure`]). In that case, `purge` spares the
+    /// files that it found on its first run, and removes only files that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }

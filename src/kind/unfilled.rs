@@ -20,8 +20,9 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why })
 }
 
-/// Creates the substitute for a resource whose `recv` value cannot be sent. The parameter `why`
-/// gives the reason. The other parameters are as for [`unfilled`].
+/// Like [`unfilled`], but for a value that the sending resource cannot provide, such as command
+/// output that is too long. Returns a placeholder that runs instead of the receiving resource. The
+/// placeholder fails with an error message that ends in `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     Arc::new(Unfilled { why: format!("`{field}` comes from {from}, whose `{key}` {why}") })
 }

@@ -10,8 +10,8 @@ use super::tree::node::{Data, Entry, Node};
 use crate::diag::{Diagnostic, Span, suggest};
 use crate::kind::{FieldDef, Kind};
 
-/// The entries of a map. For any other node, reports an error such as "a graph file must be a map
-/// with `graph: NAME`". There, `subject` is "a graph file", and `shape` is the text after "map".
+/// The entries of a map. For any other node, reports the error `{subject} must be a map {shape}`.
+/// Example: "a graph file must be a map with `graph: NAME`".
 pub(super) fn map<'a>(
     node: &'a Node,
     subject: &str,
@@ -40,8 +40,8 @@ pub(super) fn owned_map(
     }
 }
 
-/// The items of a list. Null counts as an empty list. For any other node, reports an error such as
-/// "`edges` takes a list of edges". There, `shape` is "of edges".
+/// The items of a list. Null counts as an empty list. For any other node, reports the error
+/// `{subject} takes a list {shape}`. Example: "`edges` takes a list of edges".
 pub(super) fn list<'a>(
     node: &'a Node,
     subject: &str,

@@ -253,9 +253,11 @@ fn host_restored_on_a_new_machine_publishes_at_once() {
 }
 
 /// A host generates the file `list` from all exports, with a `gather` rule. The test saves a
-/// snapshot, kills that host, and restores the snapshot on a new host. The new host has never
-/// collected from the restored store. So it must leave the file unchanged until the user runs
-/// `collect accept --store`.
+/// snapshot, kills that host, and restores the snapshot on a new host. Both hosts use the same path
+/// for `list`, so the new host finds the old file.
+///
+/// The new host collects nothing from the restored store until the user runs
+/// `collect accept --store`. While it waits, it must not overwrite `list` with an empty file.
 #[test]
 fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let folder = tempfile::tempdir().unwrap();

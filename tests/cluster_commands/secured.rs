@@ -163,9 +163,9 @@ fn recovery_from_a_learner_uses_the_new_peer_url() {
 }
 
 /// After a restore, the command says how the other hosts can join again. Normally it suggests
-/// `cluster rejoin`, which keeps a host's certificate. But a restore on a new cluster has a
-/// different CA, which would reject that certificate. So the command must suggest `state reset`
-/// there.
+/// `cluster rejoin`, which keeps a host's certificate. But if the snapshot is restored on a new
+/// cluster, that cluster has its own CA and would reject the old certificates. In that case, the
+/// command must suggest `state reset` instead.
 #[test]
 fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
     let started = |name: &str| {

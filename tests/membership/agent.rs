@@ -85,9 +85,9 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // When an agent shuts down, the simulation predicts whether its host will leave the
-        // cluster. `judge_plan` checks that prediction later. Starting another agent in between can
-        // change the outcome, so record the time. `judge_plan` then skips the check.
+        // Make `judge_plan` skip the agents that are shutting down right now. That function checks
+        // a prediction of whether their hosts will leave the cluster. Starting a new agent can make
+        // such a prediction wrong.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,

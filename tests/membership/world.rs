@@ -117,8 +117,10 @@ pub(crate) struct World {
     pub(crate) changes: u64,
     /// How many times an agent's plan for leaving the cluster was compared with the actual result.
     pub(crate) plans: u64,
-    /// The time of the last event that can change whether a stopping agent leaves the cluster. Such
-    /// an event is a lost request, a full disk, or the start of an agent.
+    /// The time of the last lost request or answer, full disk, or agent start.
+    ///
+    /// When an agent begins to shut down, the simulation predicts whether its host will leave the
+    /// cluster. If one of these events follows, the prediction may be wrong and is not checked.
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,

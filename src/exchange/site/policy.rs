@@ -113,11 +113,11 @@ impl Judge {
         }
     }
 
-    /// Whether a host may use this channel for exports of this kind at all. Returns `None` if no
-    /// rule decides.
+    /// Whether the policy lets a host publish at least some exports of this kind on this channel.
+    /// Returns `None` if no rule decides.
     ///
-    /// A rule can deny just a few resources, by name. Such a rule is skipped here, because other
-    /// resources may still be allowed. [`Judge::ruling`] enforces it for each export.
+    /// Ignores rules that deny only certain resource names, because other names may still be
+    /// allowed. [`Judge::ruling`] applies those rules to each individual export.
     pub fn permits(
         &self,
         (channel, kind): (&str, &str),

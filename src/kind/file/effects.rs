@@ -96,10 +96,13 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
         job.ways.forget();
-        // Was the error a real failure, or a race with another process? To find out, look at the
-        // path again. Do not cache the directory here, so that the next attempt opens it again. A
-        // cached handle may be out of date, so an attempt that used the cache (`kept`) always
-        // reports a race. Only an attempt without a cached handle can report a real failure.
+        // Decide whether the error is a real failure or a race with another process. After a race,
+        // the caller tries again. Assume a race in these cases:
+        // - The path has changed since this attempt first looked at it.
+        // - The source of a copy did not have the expected size (`unsteady`).
+        // - This attempt used a cached directory handle (`kept`), which may be out of date.
+        //
+        // Bypass the cache for this second look, so that the retry starts with an empty cache.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -335,9 +335,9 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 
 /// Whether only root or the agent's user can write to a file with this owner and mode.
 ///
-/// The agent writes a file under a temporary name and then renames it. If this function returns
-/// true, the agent ignores the inotify event for that rename. Otherwise, another user could write
-/// to the temporary file, and ignoring the event would hide that write.
+/// The agent writes a file under a temporary name and then renames it. Ignoring the inotify event
+/// for that rename is safe only if this function returns true. If another user wrote to the
+/// temporary file, that event would be the agent's only chance to notice.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)

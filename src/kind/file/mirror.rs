@@ -244,8 +244,10 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // A mount point must not be removed. A directory that also exists in the source
-                // (`wanted`) is never removed, so skip the extra check for a bind mount there.
+                // Find out whether the directory is a mount point, because those must not be
+                // removed. A different device number reveals most mounts, but a bind mount needs an
+                // extra check. Skip that check if the source has this directory too (`wanted`),
+                // since the directory then stays anyway.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));

@@ -382,10 +382,11 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Iterates over the steps, and pairs each removal with the step that follows it. Other steps are
-/// paired with `None`. For example, replacing a directory by a file gives one pair: remove the
-/// directory, and write the file. The caller can thus delay the removal until the new file is
-/// completely written.
+/// Iterates over the steps as pairs `(removal, step)`. If a removal comes directly before a step,
+/// the two share one pair. In all other pairs, `removal` is `None`.
+///
+/// For example, replacing a directory by a file gives one pair: remove the directory, and write the
+/// file. The caller can thus delay the removal until the new file is completely written.
 pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Action>, &Action)> {
     let room = |at: usize| at.checked_sub(1).and_then(|before| actions.get(before));
     let last = actions.len().saturating_sub(1);

@@ -174,7 +174,8 @@ fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> 
     let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_NO_XDEV);
     match openat2(dir, name, how) {
         Err(Errno::EXDEV) => Err(Errno::EBUSY),
-        // Linux has `openat2` since version 5.6, and some container runtimes forbid the call.
+        // Fall back if `openat2` is unavailable. Kernels before Linux 5.6 lack the call, and some
+        // container runtimes forbid it.
         Err(Errno::ENOSYS | Errno::EPERM) => enter_same_mount(dir, name),
         entered => entered,
     }

@@ -2,8 +2,8 @@
 //!
 //! Suppose a host loses its state directory. Until the exports arrive again, the files that the
 //! host collected earlier look unmanaged. So the first purge removes nothing, and saves a list of
-//! all unmanaged files. Later purges skip the files on that list until the host collects exports
-//! again.
+//! all unmanaged files. Later purges skip the files on that list. Once the exports have arrived,
+//! the list is deleted and `purge` works normally.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

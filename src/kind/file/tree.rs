@@ -207,8 +207,8 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // Unlike replacing a directory, this needs no `force`: it destroys no more than rewriting a
-        // file does.
+        // Replacing a link or a file needs no `force`, because no more data is lost than when a
+        // file is rewritten.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }

@@ -102,10 +102,10 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // A progress request got no answer. Keep the watch anyway if the member still answers a
-            // read, because the silence can be normal. A watch often starts at the next revision,
-            // which exists only after the next write. Until that write, etcd ignores progress
-            // requests (since 3.4.38, 3.5.22 and 3.6.2).
+            // A progress request got no answer, but the watch may still be healthy. etcd ignores
+            // these requests while a watch's start revision is in the future (since 3.4.38, 3.5.22
+            // and 3.6.2). That is common, because a watch often starts at the revision of the next
+            // write. So test the member with a read, and keep the watch if the member answers.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("the watch does not answer".into()),

@@ -23,9 +23,8 @@ struct Owners<'a> {
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// Limits the time that the conflict check takes. If many resources manage the same object, such as
-/// a file, each is compared only with this many of the others. The limit does not count resources
-/// that manage a single line of the file.
+/// The maximum number of entries in `Owners::whole` that a resource is compared with. The limit
+/// keeps the conflict check fast when many resources manage the same object, such as a file.
 const COMPARED_MAX: usize = 20;
 
 /// Reports conflicts and duplicates.

@@ -70,9 +70,12 @@ impl Mended {
         at + self.changes[..before].last().map_or(0, |one| one.before)
     }
 
-    /// Whether [`mend`] has corrupted the scalar in the range `from..to`. Replacing a tab inside a
-    /// scalar always changes its value. Replacing a surrogate pair by a `\U` escape is harmless
-    /// only in double quotes, where escapes are decoded.
+    /// Whether [`mend`] has changed the value of the scalar in the range `from..to`. There are two
+    /// kinds of rewrite:
+    ///
+    /// - A tab becomes a space. Inside a scalar, this always changes the value.
+    /// - A surrogate pair becomes a `\U` escape. In double quotes, both mean the same character.
+    ///   Elsewhere, escapes are literal text, so the value changes.
     pub(crate) fn alters(&self, from: usize, to: usize, double_quoted: bool) -> bool {
         let first = self.changes.partition_point(|one| one.at < from);
         let inside = self.changes[first..].iter().take_while(|one| one.at < to);

@@ -294,9 +294,12 @@ fn head(root: &Path) -> Option<String> {
     found.map(str::to_owned)
 }
 
-/// Derives the name of a page from its path below `src`. If the page begins with the README of an
-/// example, the page gets the name of that example. The name selects the file of recorded output,
-/// so the page and the example share that file.
+/// Returns the name under which the output of a page is recorded. Normally the name comes from the
+/// page's path below `src`: `a/intro.md` gives `a-intro`.
+///
+/// A page can include other files. The parameter `first` is the file that supplies the page's first
+/// line. If that file is `examples/NAME/README.md`, the result is `NAME`. The page and the example
+/// then share one recording.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

@@ -455,8 +455,9 @@ async fn publish(cluster: &str, text: &str) -> anyhow::Result<()> {
     must(cluster, &["cp", &from, &format!("all:{}", exported_notes::GRAPH)]).await.map(drop)
 }
 
-/// Waits until every node has collected the small file that each node exports, with `text` as the
-/// content. Returns the time since `start`, or `None` after a timeout.
+/// Waits until the exports have reached all nodes. Each node exports one small file that contains
+/// `text`, and must collect the files of all nodes. Returns the time since `start`, or `None` after
+/// a timeout.
 async fn spread(
     cluster: &str,
     start: Instant,

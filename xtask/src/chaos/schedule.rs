@@ -212,9 +212,9 @@ struct World {
     /// at a time. The toolkit verifies each fault with probes to the other nodes, and a second
     /// fault would disturb these probes.
     bad: bool,
-    /// Whether the cluster might have a single voter. The flag is set when the schedule asks for
-    /// one voter, and is never cleared. A later request for more voters could fail, and the
-    /// schedule is planned before any request runs.
+    /// Whether the cluster might have a single voter. Set when the schedule resizes the cluster to
+    /// one voter. The flag stays set even after a resize to more voters, because that resize could
+    /// fail. The schedule is planned in advance, so it cannot know the result.
     alone: bool,
     /// Whether the cluster uses TLS and join tokens (`--tls`). This has two effects on the
     /// schedule. A node joins only while no fault is active, because creating its token needs a
@@ -269,9 +269,9 @@ impl World {
             one(&up, Action::Kill);
             one(&up, Action::Stop);
             one(&up, Action::Pause);
-            // Leaving needs the other nodes, so a node leaves only while no fault is active. No
-            // node leaves once the schedule has asked for a single voter (`alone`). That voter
-            // could hold the only copy of the data.
+            // Leaving needs the other nodes, so a node leaves only while no fault is active. Also,
+            // keep all nodes if the cluster might have a single voter (`alone`). The leaving node
+            // could be that voter, and hold the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

@@ -61,8 +61,8 @@ struct Plan {
 }
 
 /// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
-/// demand. On the very first run, however, both may be missing. If the subcommand will need the
-/// agent, both are then built together, which keeps all processors busy.
+/// demand. The exception is the very first run, when neither program exists yet. If the subcommand
+/// needs the agent, that run builds the two programs together to keep all processors busy.
 fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
     let help = |one: &OsString| one == "--help" || one == "-h";
     let starts_agents =

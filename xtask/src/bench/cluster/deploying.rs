@@ -132,7 +132,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
 }
 
 /// Measures how much of a deploy's time is needed just to write the files. The baseline measurement
-/// leaves out this work, because it only writes to etcd.
+/// only writes to etcd, and so does not include this time.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {

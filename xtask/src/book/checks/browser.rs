@@ -150,8 +150,8 @@ fn search(
 /// Picks a word to test that the book's search covers recorded output. Returns the word and the
 /// page where the search must find it.
 ///
-/// The word must appear in the recorded output of exactly one page. It must not appear in any
-/// Markdown source. This is possible because chapters can abbreviate their output with wildcards.
+/// The word must appear in the recorded output of exactly one page, and in no Markdown source. Such
+/// words exist because the Markdown often has a wildcard where the recording has the full output.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

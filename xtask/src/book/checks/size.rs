@@ -31,8 +31,7 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The size limits for every book except quorate's own. Such a book needs just one code block that
-/// runs a command.
+/// The limits for other books. They require just one code block that runs a command.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,

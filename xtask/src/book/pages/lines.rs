@@ -26,8 +26,8 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
-        // A row of a table is normally not wrapped, so the page scrolls sideways. The exception is
-        // a long row without colours whose last cell has several words.
+        // A row of a table is normally not wrapped, so the page scrolls sideways. A row is wrapped
+        // only if it is long, has no colours, and has several words in its last cell.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
             html.push_str(&format!("{}\n", inline(&line)));

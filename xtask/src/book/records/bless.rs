@@ -134,8 +134,8 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// If a runnable block is new or edited, its digest is included only if the block has just run.
-/// Until then, later checks keep reporting the block as changed.
+/// Omits a new or edited block that is runnable but did not run this time. Without a saved digest,
+/// that block is still reported as changed by later checks.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {

@@ -195,8 +195,10 @@ fn accept_chapter(chapter: &Chapter) -> String {
 /// Reports code blocks that were added, edited or removed since the recording. Skips an added or
 /// edited block if the list `reported` already has an entry for it.
 ///
-/// Only this check notices an edit to a hidden block, or to a block that never runs. The same goes
-/// for the destination path in a block that copies a file.
+/// No other check notices edits to:
+/// - a hidden block,
+/// - a block that never runs,
+/// - the destination path in a block that copies a file.
 fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<Drift> {
     let then: Vec<&str> = record.fences.iter().map(String::as_str).collect();
     let now: Vec<&str> = chapter.fences.iter().map(|fence| fence.digest.as_str()).collect();

@@ -111,9 +111,11 @@ fn follow(
     }
 }
 
-/// Empties the copy of a chapter, so that [`follow`] treats the chapter as edited and runs it
-/// again. This is for a run whose output was not recorded, for example because the author saved the
-/// chapter during the run.
+/// Makes [`follow`] run a chapter again. Use this when the chapter's output was not recorded, for
+/// example because the author saved the chapter while it was running.
+///
+/// [`follow`] detects edits by comparing each chapter with a copy in memory. This function empties
+/// that copy, so the next comparison finds a difference.
 fn unread((mut page, files): Text) -> Text {
     page.chapter.source.lines.clear();
     (page, files)

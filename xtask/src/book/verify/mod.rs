@@ -347,8 +347,8 @@ impl Memory {
 
 /// Compares a recorded picture or table with a new one.
 type Same = fn(&[String], &[String]) -> bool;
-/// Compares a new picture or table with its recording, if the `quorate` program generated it. An
-/// example is the picture of a graph. All lines must be equal.
+/// The comparison for pictures and tables that the `quorate` program generates, such as the picture
+/// of a graph. The new lines must equal the recorded lines exactly.
 const MADE: Same = |now, then| now == then;
 
 /// Compares a chapter and its new pictures and tables with the stored record of an earlier run.
