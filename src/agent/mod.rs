@@ -44,9 +44,9 @@ pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long an idle thread of Tokio's blocking pool lives. The time is short, so that these threads
-/// exit soon after convergence. Each exit needs a wake-up, and a converged agent should not be
-/// woken later.
+/// How long an idle thread of Tokio's blocking pool lives. A converged agent should sleep without
+/// interruption, but an idle thread has to wake up in order to exit. With a short time, all these
+/// threads are gone right after the agent converges.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -81,10 +81,10 @@ impl Follower {
         };
         while !self.events.is_closed() {
             tokio::select! {
-                // Handle a switch to another deploy before anything else. The future in
-                // `state.trial` tests whether the host still reaches the cluster under the old
-                // deploy. If that future were handled first, its result would count for the new
-                // deploy.
+                // The order of the branches matters. Suppose the agent switches from deploy 4 to
+                // deploy 5 just as the trial of deploy 4 ends. The switch must be handled first,
+                // because it cancels that trial. Otherwise, deploy 5 would be saved or abandoned
+                // based on the result for deploy 4.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.accepts = true,
@@ -178,10 +178,10 @@ impl Follower {
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // If the new deploy fails its trial, the host returns to the saved deploy. That makes sense
-        // only if a saved deploy exists and is the older of the two. Otherwise, skip the trial. For
-        // example, after an operator's rollback from deploy 5 to deploy 4, a failed trial would
-        // bring deploy 5 back.
+        // A trial checks that the host still reaches its cluster. If the trial fails, the host
+        // returns to the deploy that is saved on disk. So start a trial only if the saved deploy is
+        // older than the new one. Suppose deploy 5 is saved, and an operator rolls back to deploy
+        // 4. A failed trial of deploy 4 would undo the operator's rollback.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -222,10 +222,10 @@ impl Follower {
              deploy"
         );
         state.abandoned.push(deploy.clone());
-        // Prepare for the case that the previous deploy no longer compiles. The agent would then
-        // keep running the new deploy, which should be saved as soon as the store answers again. So
-        // wait for that answer in `state.trial`. If the agent does return to the previous deploy,
-        // `graph_changed` cancels the wait.
+        // The return can fail, because the previous deploy may no longer compile. In that case, the
+        // agent keeps running the new deploy. If the store later answers again, the new deploy
+        // works after all. So start a second trial without a time limit, which saves the new deploy
+        // once the store answers. If the return succeeds, `graph_changed` cancels this trial.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

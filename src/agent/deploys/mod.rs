@@ -179,9 +179,9 @@ impl DeployFollower {
 
     /// Records which deploy the agent is about to apply, and returns its graph file.
     ///
-    /// While the agent has no graph, the background task may send a fallback: the deploy that is
-    /// saved in the state directory. If the agent already runs a deploy when the fallback arrives,
-    /// this method returns `None`.
+    /// Returns `None` for a fallback that arrives too late. A fallback is the deploy from the state
+    /// directory, and is meant for an agent that has no graph yet. It is too late if the agent has
+    /// applied a deploy in the meantime.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,

@@ -5,7 +5,8 @@
 //! lost, or if the agent restarts without `--collect`.
 //!
 //! To detect these cases, this module records in the state directory whether the host has collected
-//! exports. While the graph is in doubt, `purge` spares the files that existed at its first run.
+//! exports. As long as collected resources may be missing, `purge` removes only new files. It
+//! spares the files that were already in the directory when `purge` first ran.
 
 use std::path::Path;
 
@@ -46,9 +47,12 @@ impl CollectedBefore {
         lines.iter().filter(|(said, _)| *said).map(|(_, line)| format!("{line}\n")).collect()
     }
 
-    /// Whether `purge` can safely remove every file that is not in the graph. That is unsafe if
-    /// resources that this host collected earlier could be missing from the graph. The parameter
-    /// `collects` says whether the host has collect rules now.
+    /// Whether `purge` can safely remove every file that is not in the graph.
+    ///
+    /// Returns false in two cases, in which the graph may lack files that were collected earlier:
+    /// - The host once collected with `--collect`, but now runs without that option.
+    /// - The host has collect rules (the parameter `collects`), but no record of collecting from
+    ///   other hosts. The state directory may have been lost.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)

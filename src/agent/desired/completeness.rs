@@ -47,9 +47,11 @@ impl Completeness {
         self.settles_at = Some(until).filter(|until| Instant::now() < *until);
     }
 
-    /// Whether this host has read all exports that its current rules could match. The set is
-    /// briefly incomplete whenever another host is updating its exports. Such a gap is ignored if
-    /// the set has been complete before.
+    /// Whether this host has read all exports that its current rules could match.
+    ///
+    /// While another host updates its exports, some of them are briefly missing from `view`. The
+    /// result stays true during such an update, if an earlier call found all exports for these
+    /// rules.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -313,8 +313,9 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // Remember whether the store was reachable, to detect a change below. Such a change affects
-        // `OwnRecords::current`, even if the message is about other hosts.
+        // This event may show that the connection to the store was lost or is back. The publisher
+        // must learn of that, even if the event contains no record of this host. So save the old
+        // connection state for a comparison after the `match`.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {

@@ -202,7 +202,7 @@ impl Exchange {
     }
 
     /// Whether this host has read its own exports back from the store, so that they are in `view`.
-    /// An export is required only if the host watches its channel and kind.
+    /// The check skips exports whose channel and kind the host does not watch.
     pub(in crate::agent) fn hears_itself(&self, view: &ExportsView, program: &Program) -> bool {
         if self.noop {
             return true;

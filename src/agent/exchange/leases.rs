@@ -27,9 +27,11 @@ impl Leases {
     /// Keeps one lease alive for each TTL in `wanted`, given in seconds. All exports with the same
     /// TTL share that lease. Returns the time of the next refresh.
     ///
-    /// Each lease is recorded under a key in the store, and the parameter `there` lists the
-    /// recorded leases. They are reused, even after a restart, and missing leases are granted. If a
-    /// TTL is no longer wanted, its key is deleted.
+    /// The store has one key for each lease, so that a restarted agent can find its leases. The
+    /// parameter `there` lists these keys by TTL. This method:
+    /// - reuses the lease of a wanted TTL that has a key,
+    /// - creates a lease and a key for any other wanted TTL,
+    /// - deletes the key of a TTL that is no longer wanted.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

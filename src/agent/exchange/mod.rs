@@ -169,14 +169,15 @@ pub struct ExchangeTasks {
 /// Starts the exchange tasks. They publish the exports of `host` to `store`, and they watch the
 /// exports of all hosts. With `noop`, nothing is written.
 ///
-/// `state_dir` holds the cached exports and the agent's ID. The same ID is in the presence record,
-/// which marks the host as online and outlives the agent by up to 60 s. If the agent restarts
-/// before the record expires, it recognizes the ID and keeps the record. So the host never appears
-/// offline.
+/// `state_dir` holds the cached exports and the agent's ID.
+///
+/// A presence record in the store marks the host as online. It contains the agent's ID, and
+/// outlives the agent by up to 60 s. An agent that restarts within that time recognizes its ID and
+/// keeps the record. So the host never appears offline.
 ///
 /// The channel `granted` delivers host labels, the policy, and the revision at which etcd
-/// authentication was enabled. A record from before that revision could have been forged by any
-/// client. So the tasks rewrite each such record of this host.
+/// authentication was enabled. Before that revision, any client could have forged this host's data
+/// in the store. So the tasks rewrite this host's data if it is older than that revision.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
 /// replace the presence record of an earlier agent with the same name.

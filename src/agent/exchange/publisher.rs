@@ -97,8 +97,8 @@ struct PublisherState {
     /// The value of `OwnRecords::losses` at the last call of `check_convergence`. A higher value
     /// means that the connection was lost again, and the store may have been restored meanwhile.
     losses: u64,
-    /// When the current wait to write a new convergence record began. The next field says when the
-    /// host became busy.
+    /// The time since which a changed convergence record has been waiting to be written. The next
+    /// field, `busy_since`, is the time at which the host became busy.
     pending_since: Option<Instant>,
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
@@ -228,9 +228,9 @@ impl Publisher {
             self.report((0, 0), vec![format!("{text}; nothing is published; {undo}")]);
             return Ok(next);
         }
-        // To decide what to write, the publisher needs to know what this host has already stored.
-        // The follower reads that separately for each channel and kind. Wait until the follower
-        // covers all wanted exports.
+        // To decide what to write, the publisher must know which exports of this host are already
+        // in the store. Another task loads them into `own`, separately for each channel and kind.
+        // Wait until that task has loaded the channel and kind of every wanted export.
         let known = |export: &WantedExport| own.slots.contains_key(&export.slot());
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
@@ -446,8 +446,11 @@ impl Publisher {
         Ok(state.refresh)
     }
 
-    /// Writes this host's exports, and marks the host as online in the last of those transactions.
-    /// In the opposite order, other hosts could apply the outdated exports from before the restart.
+    /// Writes this host's exports, and marks the host as online.
+    ///
+    /// This can take several transactions, and only the last one marks the host as online. The
+    /// store may still hold outdated exports from an earlier run of the agent. If the host appeared
+    /// online first, other hosts could apply those exports.
     async fn claim(
         &self,
         state: &mut PublisherState,
@@ -474,9 +477,10 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Set the baseline for detecting a second agent that runs with a copy of this state
-        // directory. If another process writes this host's exports after this revision, `standing`
-        // reports a copy. Writes up to this revision came from earlier agents that have stopped.
+        // Remember the revision at which this host's exports were last written. Writes up to that
+        // revision came from earlier agents that have stopped. If another process writes the
+        // exports later, a second agent must be running with a copy of this state directory. The
+        // function `standing` checks for such a write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -580,9 +584,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // Unused data is normally deleted last, by the transactions in `garbage`. Skip that cleanup
-        // if this commit writes the presence key. Every transaction requires that the key is
-        // unchanged (see `guard`), so the cleanup would fail after that write.
+        // The transactions in `garbage` run last and delete unused data. Skip them if this commit
+        // marks the host as online, because they would fail. Their condition `guard` requires an
+        // unchanged online marker, but the transaction just before them writes the marker.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

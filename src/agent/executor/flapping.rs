@@ -48,11 +48,12 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// How long the resource must stay idle before its counter `soon` is reset.
+    /// How long the resource must stay idle before a conflict counts as over. The count of runs in
+    /// quick succession then restarts at zero.
     ///
-    /// The time is longer if the last run undid somebody else's change. The other party may be an
-    /// agent that also delays its runs. With a shorter time, that delay would look like the end of
-    /// the conflict.
+    /// Suppose two agents keep undoing each other's changes, and both already delay their runs.
+    /// While the other agent waits, this resource is idle, although the conflict continues. So the
+    /// required idle time is longer if the last run undid somebody else's change.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -90,9 +91,10 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A run without changes does not prove that the conflict is over. A repair can trigger
-            // the resource's own watch, which causes such a run. So act as if this run had not
-            // happened: subtract the 1 that `delay` added for it.
+            // Ignore a run that changed nothing, because it does not prove that the conflict is
+            // over. The agent's own repair may have triggered this run through the resource's
+            // watch. The method `delay` has already counted the run in the field `soon`, so undo
+            // that.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

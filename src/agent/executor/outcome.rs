@@ -29,8 +29,8 @@ const STEP_VERBS: [&str; 11] = [
 /// Builds the log text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. Other text only gets a prefix. An example is the reason why the
-/// resource cannot be checked yet.
+/// `content would be written`. Any other text, such as a note that an input does not exist yet,
+/// only gets a prefix.
 fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {

@@ -50,9 +50,9 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // Find out what the resource has watched so far, to detect a change below. If the
-        // previously received values were invalid, no resource was built from them. `watched` is
-        // then `None`, which counts as a change.
+        // The new values may change what the resource watches. So get its old watches, for a
+        // comparison with the new ones. If the old values were invalid, there is no old resource,
+        // and `watched` is `None`. The watches are then always replaced.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();

@@ -154,8 +154,10 @@ impl GraphFile {
     }
 
     /// Postpones the retry of failed resources until the graph file has been read. SIGHUP requests
-    /// both the read and the retry. Returns false if no read is in progress, and the caller must
-    /// then start the retry itself.
+    /// both the read and the retry.
+    ///
+    /// Returns false if no read is in progress. In that case, the caller must start the retry
+    /// itself.
     pub(super) fn revives_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive

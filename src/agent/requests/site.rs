@@ -33,8 +33,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// The maximum total size of the large exports in a listing. The fields of a large export are
-/// stored under separate keys. The whole answer must stay below the 64 MiB that a client reads.
+/// How many bytes a listing may spend on the fields of large exports. Exports that do not fit are
+/// listed without their fields. The limit helps to keep the whole answer below 64 MiB, which is the
+/// most that a client reads.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -480,8 +481,10 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // Compare with the snapshot from which `rows` were selected. A fresh read would accept
-            // an agent that has started since then.
+            // Delete only if the key that marks the host as online is unchanged since `rows` were
+            // selected. So take the expected revision from the same snapshot as `rows`. If the key
+            // were read again here, an agent that has just started would go unnoticed and lose its
+            // exports.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online. `purge` selects the exports of an online host only if the
                 // host is decommissioned. Other hosts ignore those exports, so removing them is

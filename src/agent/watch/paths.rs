@@ -172,8 +172,9 @@ impl PathRegistry {
     /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
     /// commands of [`PathRegistry::next_command`].
     ///
-    /// The path replaces any earlier path of `id`. If that frees a kernel watch, returns the IDs
-    /// that were waiting for one.
+    /// The path replaces any earlier path of `id`, which may free an inotify watch. The kernel
+    /// limits the number of these watches, so other IDs may be waiting for a free watch. If a watch
+    /// was freed, this method returns the waiting IDs.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -249,9 +250,11 @@ impl PathRegistry {
         self.forget_unused(path)
     }
 
-    /// Calls `note` to register a watch ID for entries of this directory. Watching entries requires
-    /// an inotify mask that includes writes to files. If the existing watch has a narrower mask, an
-    /// update of that watch is queued.
+    /// Subscribes an ID to events about files in the directory `path`. The closure `note` adds the
+    /// ID to the directory's subscribers.
+    ///
+    /// Subscribers need to know about writes to files. If the directory's inotify watch does not
+    /// report writes yet, this method queues an update of the watch.
     fn request_entry(&mut self, path: &Path, note: impl FnOnce(&mut Dir)) {
         let Some(dir) = self.dirs.get_mut(path) else { return };
         note(dir);
@@ -507,8 +510,11 @@ impl PathRegistry {
     }
 
     /// The fast path of [`PathRegistry::event`], for the usual event about a plain file. Returns
-    /// `None` if the event needs the slow path. One such case is that any watched directory has the
-    /// name `name`. Comparing whole paths would be more precise, but slower.
+    /// `None` if the event needs the slow path.
+    ///
+    /// An event about a watched directory needs the slow path. For speed, this method compares only
+    /// `name` with the names of all watched directories, not whole paths. So a plain file with such
+    /// a name takes the slow path too.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {

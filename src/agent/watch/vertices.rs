@@ -255,9 +255,11 @@ impl Watches {
         self.errors.get(vertex)?.values().next().cloned()
     }
 
-    /// Returns a handle that stops a vertex from triggering itself. Before the vertex renames a
-    /// file into place, it notifies the file watcher through this handle. The rename then causes no
-    /// event for the path that the vertex manages. That is the first of the vertex's watched paths.
+    /// Returns a handle that stops a vertex from triggering itself.
+    ///
+    /// A vertex can watch several paths, but it manages only the first. Before the vertex renames a
+    /// file to that path, it notifies the file watcher through this handle. The watcher then
+    /// ignores the rename for that path.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))

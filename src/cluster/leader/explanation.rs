@@ -77,9 +77,9 @@ impl Explanation {
 
     /// Returns `true` if no host is in the middle of joining.
     ///
-    /// A learner that is still catching up counts as joining, but a ready learner does not. If a
-    /// ready learner were due for promotion, the controller would have promoted it instead of
-    /// writing this explanation.
+    /// A learner counts as joining until it has caught up and is ready. A ready learner counts as
+    /// joined, because it may remain a learner for a long time. No promotion is pending here: the
+    /// controller writes an explanation only when no promotion is due.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -18,9 +18,11 @@ const ROOM_PERCENT: u64 = 97;
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
-/// If the store fills up again within this time after a cleanup, the cleanup was not enough. The
-/// first cleanup keeps some old revisions, so the second one removes them all. If that is not
-/// enough either, an operator has to find out what fills the store.
+/// How long a cleanup of a full store must last to count as a success.
+///
+/// A normal cleanup keeps some old revisions. If the store is full again within this time, a second
+/// cleanup removes all old revisions. If that does not last either, an operator has to find out
+/// what fills the store.
 const CURED: Duration = Duration::from_secs(600);
 /// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
 /// cleanup must not be retried at once.
@@ -220,8 +222,10 @@ fn wasteful(sight: &SpaceUsage) -> Option<Usage> {
     leader_last(sight).into_iter().find(wastes)
 }
 
-/// Returns the next step towards defragmenting this member. Returns `None` if the cluster cannot
-/// tolerate a failure, because a member stops answering during defragmentation.
+/// Returns the next step towards defragmenting this member.
+///
+/// A member stops answering during defragmentation. So this function returns `None` if the cluster
+/// cannot tolerate the failure of a member.
 fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
     if sight.tolerance < 1 {
         return None;

@@ -112,8 +112,11 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Requests the removal of a member whose data are lost. The host's old nomination and its offer to
-/// run etcd are deleted, so that they are not used again.
+/// Requests the removal of a member whose data are lost.
+///
+/// Also deletes two keys from the host's earlier join, so that they are not used again. With one
+/// key, the host offered to run etcd. With the other, the controller instructed the host to start
+/// etcd as a new member.
 ///
 /// The write succeeds only for the agent that holds the host's [`NameClaim`]. This protects a
 /// running member from a second agent that was started with a copy of the state directory. The

@@ -54,11 +54,11 @@ pub fn next(end: EtcdExit) -> AfterExit {
     let member = matches!(end.phase, Phase::Member | Phase::Leaving);
     match end.cause {
         Cause::Logged(Class::Removed) => AfterExit::Rejoin("removed"),
-        // A joining member has no data to lose, and it blocks other hosts from joining. So if it
-        // cannot start, the host gives up this member and asks to join again.
+        // If etcd cannot start during a join, cancel the join and ask to join again. The new member
+        // has no data to lose, and an unfinished join blocks other hosts from joining.
         //
-        // A version error normally needs an operator. During a join, the error can be a false
-        // alarm: etcd reports it when another member is merely down.
+        // A version error normally needs an operator, but during a join it is retried like other
+        // errors. There it can be a false alarm: etcd also reports it when another member is down.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,

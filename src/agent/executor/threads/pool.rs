@@ -53,8 +53,9 @@ struct Shared<T, S: 'static> {
     wake: Condvar,
     /// Notifies the caller of [`Pool::finished`].
     finished: Notify,
-    /// The future of the agent's event loop. A pool thread with results polls this future, so that
-    /// the event loop takes the results on that thread. No other thread has to wake up.
+    /// The agent's event loop, as a future that any thread can poll. After finishing jobs, a pool
+    /// thread runs the event loop itself to get the results handled. This avoids waking another
+    /// thread.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
     /// Creates a thread's cache, for example of open directory handles. [`Pool::new`] explains
     /// which jobs share a cache. A thread drops its cache before it reports results.
@@ -91,8 +92,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Creates a pool. Threads start when jobs arrive.
     ///
     /// Each thread calls `new_cache` to create its own cache, for example of open directory
-    /// handles. A job may use a cache only if the job was submitted before that cache was created.
-    /// Otherwise, the job could be reacting to a change that the cache does not show yet.
+    /// handles. A job must see every change that happened before the job was submitted. An older
+    /// cache might not show such a change. So a thread replaces its cache if the cache is older
+    /// than the next job.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {
@@ -149,8 +151,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Waits for results, and takes all that are available.
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
-        // Check for results first, because they usually come without a notification. A pool thread
-        // with results simply polls the event loop, which awaits this future.
+        // Check for results on every poll, before waiting for a notification. Pool threads usually
+        // send no notification. Instead, they store their results and then poll the caller of this
+        // method directly.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -287,9 +290,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report earlier results now, because the next job could hang and hold them back.
-                // Normally a spare thread would notice the hang and report the results. But that
-                // check runs only while jobs are waiting, and the queue is now empty.
+                // Report earlier results before starting `job`, because `job` could hang and hold
+                // them back. While the queue has jobs, a spare thread watches for hangs and reports
+                // such results. But `job` was the last in the queue, so no thread will watch it.
                 cache = None;
                 state = self.report(state);
             }
@@ -319,11 +322,11 @@ impl<T: Send + 'static, S> Shared<T, S> {
         state.threads -= 1;
     }
 
-    /// Delivers the finished results by polling the agent's event loop on this thread. The event
-    /// loop awaits [`Pool::finished`], which takes the results.
+    /// Delivers the finished results to the agent's event loop.
     ///
-    /// The event loop may already be running on another thread. In that case, this method only asks
-    /// the other thread to poll again.
+    /// The event loop is a future that waits in [`Pool::finished`]. This method polls that future,
+    /// so the loop resumes on the current thread and takes the results. If the loop is already
+    /// running on another thread, this method only asks that thread to poll again.
     fn report<'a>(&'a self, mut state: Locked<'a, T, S>) -> Locked<'a, T, S> {
         let Some(agent_loop) = self.agent_loop.get().and_then(Weak::upgrade) else {
             self.finished.notify_one();

@@ -15,8 +15,11 @@ use crate::cluster::topology::status::Role;
 /// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
 /// How long the first member may take to become the leader. After that, the agent creates the
-/// cluster again. Waiting longer would not help if etcd was killed before it wrote its first raft
-/// entries. The raft log then lists no voters, so no election can succeed.
+/// cluster again.
+///
+/// The limit is needed because the election may never succeed. Suppose etcd is killed before it
+/// writes its first raft entries. After a restart, the raft log lists no voters, so no member can
+/// be elected.
 const FOUND: Duration = Duration::from_secs(15);
 /// The time limit for correcting this host's URLs in the member list before etcd starts.
 const READDRESS: Duration = Duration::from_secs(2);
@@ -25,11 +28,12 @@ pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. It gives an operator time for a repair.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The delay before etcd restarts after a failure that needs an operator, as
-/// `(initial delay, maximum number of doublings)`.
+/// The delay before etcd restarts after a failure that needs an operator. The first value is the
+/// initial delay. The second says how many times the delay can double.
 ///
-/// A restart can succeed if disk space was freed or the other members have regained a quorum. If
-/// etcd keeps failing, the growing delay gives the controller time to replace the member.
+/// A restart can succeed if disk space was freed or the other members have regained a quorum. The
+/// delay grows because the controller replaces a member only after a long, unbroken outage. With
+/// frequent restarts, a failing member might never be down for long enough.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.
@@ -182,10 +186,12 @@ impl Membership {
         }
     }
 
-    /// Whether the state machine needs [`Event::Claim`] from the I/O layer. An agent reserves its
-    /// host name with a key in the store, and the event reports that this key has expired or was
-    /// written again. That matters only while the host offers to run etcd, because the offer
-    /// expires with the key.
+    /// Whether the state machine needs [`Event::Claim`] from the I/O layer. True while the host
+    /// offers to run etcd.
+    ///
+    /// The offer expires together with the key that reserves the agent's host name.
+    /// [`Event::Claim`] reports that this key has expired or is back. The state machine then renews
+    /// the offer.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
@@ -309,9 +315,9 @@ impl Membership {
             _ => Role::Client,
         };
         if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
-            // The host has stopped its joining etcd and asked for the member's removal, but the
-            // store does not answer. Perhaps the member has already become a voter, and the other
-            // voters have no quorum without it. So start etcd again.
+            // The host is cancelling its join: it has stopped etcd and asked to be removed from the
+            // member list. But the store does not answer. Perhaps this host has already become a
+            // voter, and the other voters have no quorum without it. So start etcd again.
             self.fails = self.fails.saturating_sub(1);
             self.pause(now);
         }

@@ -123,12 +123,13 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
     if learner.stable { promote_if_possible(seen) } else { None }
 }
 
-/// Rule 6: decide whether to keep a learner that is not about to become a voter.
+/// Rule 6: add or remove a standby learner, which copies the data but is not about to become a
+/// voter.
 ///
-/// - If the cluster has a single voter but should have more, add a learner. So in a cluster of two
-///   hosts, the second host has a copy of the data.
-/// - If the cluster has reached its desired size, remove the learner, unless it is about to replace
-///   a voter. The learner's host becomes a spare again.
+/// - Add a learner if the cluster has a single voter but should have more. This gives the second
+///   host of a two-host cluster a copy of the data.
+/// - Remove the learner if the cluster has reached its desired size, unless the learner is about to
+///   replace a voter. The learner's host becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {
