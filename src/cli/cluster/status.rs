@@ -34,7 +34,7 @@ Keys of `cluster`:
 
 Keys of a host:
   host, role     name of the host, and its role in the cluster
-  why            why the host's role does not change
+  why            explains the role, for example why the host gets no vote
   agent.version  version of quorate
   agent.etcd     version of etcd
   agent.started  when the agent started

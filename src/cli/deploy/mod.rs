@@ -133,8 +133,8 @@ struct Submit {
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// A host reverts the new deploy if it cannot reach the cluster within this time. With 0, hosts
-    /// never revert the deploy [default: 120]
+    /// After applying the deploy, each host must reach the cluster within this time. Otherwise, the
+    /// host reverts to its previous deploy. The value 0 disables this check [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
     /// Description of the deploy, shown by `quorate deploy list`

@@ -58,7 +58,7 @@ impl Tell {
         self.0.send(EventWithWords::with(Event::Silent, why)).ok();
     }
 
-    /// Reports that a member answers but rejects this host.
+    /// Reports why the current command is blocked, for example because a member rejects this host.
     pub(super) fn barred(&self, why: String) {
         self.0.send(EventWithWords::with(Event::Barred, why)).ok();
     }

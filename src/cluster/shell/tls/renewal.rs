@@ -173,7 +173,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot record that only members may connect to the peer port: {why}"
+                    "cannot update the state directory, so the peer port stays open to \
+                     non-members: {why}"
                 );
             }
         }
