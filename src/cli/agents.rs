@@ -1,5 +1,5 @@
-//! Finds the local agent for a command, and sends it a request. If several agents run, the user has
-//! to select one.
+//! Finds the agent on this host that a command should talk to, and sends requests to that agent. If
+//! several agents run, the user has to select one.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -119,7 +119,7 @@ fn socket_dirs(around: &Surroundings) -> Vec<PathBuf> {
     folders
 }
 
-/// Directories with the state of an agent of this user.
+/// Returns the existing state directories that belong to the current user.
 fn state_dirs(around: &Surroundings) -> Vec<PathBuf> {
     let mut folders = possible_state_dirs(around);
     folders.retain(|folder| folder.join("identity.json").exists());

@@ -1,5 +1,5 @@
-//! `quorate graph [FILE]` shows the graph in a file. Without a file, it shows the graph that this
-//! host's agent runs.
+//! `quorate graph [FILE]` reads a graph file and shows the graph. Without a file, the command shows
+//! the graph that this host's agent runs.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -108,7 +108,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     super::exit_after(std::io::stdout().write_all(text.as_bytes()))
 }
 
-/// Draws the graph of a file, after printing its mistakes and warnings.
+/// Loads a graph file, prints any mistakes and warnings, and then draws the graph.
 fn of_file(file: &Path) -> Result<Picture, ()> {
     let Checked { text, program, findings } = check::load(file).map_err(super::print_error)?;
     let name = file.display().to_string();

@@ -1,4 +1,4 @@
-//! `quorate host` lists, labels and decommissions hosts.
+//! `quorate host` can list hosts, set their labels, and decommission them.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -6,13 +6,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The default port.
 const PORT: u16 = 9233;
 
-/// The names of the option.
+/// The option that sets the address for serving metrics, and its alias.
 const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
 /// The subcommands of `run`. If one of them directly follows `--prometheus-listen`, it does not
 /// count as that option's value.
 const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
 
-/// The address that is used if the option has no value.
+/// The address for serving metrics if `--prometheus-listen` is given without a value.
 pub(super) const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT);
 

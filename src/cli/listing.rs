@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-/// Selects the resources to show.
+/// A filter that limits which resources `quorate status` shows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter {
     /// Only resources whose id matches this pattern.
@@ -108,7 +108,8 @@ fn replace_control_characters(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
-/// Formats a duration in its largest unit.
+/// Formats milliseconds as whole seconds, minutes, hours or days. For example, 150 seconds become
+/// `2m`.
 pub(super) fn span(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {

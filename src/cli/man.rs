@@ -1,4 +1,4 @@
-//! `quorate man` writes the manual pages of all commands, for packages.
+//! `quorate man` writes the manual pages of all commands, so that packagers can ship them.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

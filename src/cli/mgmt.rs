@@ -37,7 +37,7 @@ impl Args {
         self.prometheus
     }
 
-    /// Warnings for the given flags.
+    /// Returns one warning for each mgmt option that the user passed on the command line.
     pub(super) fn warnings(&self) -> Vec<String> {
         let given = [
             ("--allow-tmp-prefix", self.allow_tmp_prefix, TMP_PREFIX),

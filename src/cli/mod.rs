@@ -38,7 +38,7 @@ pub const EXIT_FAILED: u8 = 1;
 /// The command line is invalid.
 pub const EXIT_USAGE: u8 = 2;
 
-/// The error message for an answer from the agent that the command cannot interpret.
+/// The error message that a command prints if it cannot interpret the agent's answer.
 const UNEXPECTED_ANSWER: &str =
     "unexpected answer from the agent; it may run another version of quorate";
 

@@ -1,4 +1,5 @@
-//! Requests to an agent about hosts and exports, and the output of their results.
+//! Shared code for the commands about hosts and exports. It sends requests to an agent and prints
+//! the results.
 
 use std::io::Write as _;
 use std::process::ExitCode;

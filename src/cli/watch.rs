@@ -18,7 +18,8 @@ use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
 use crate::agent::tell;
 
-/// The maximum length of a line in bytes, enough for several hundred thousand resources.
+/// The size limit for one status in bytes. The agent sends each status as one line of JSON. The
+/// limit is enough for several hundred thousand resources.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How often the SINCE and RETRY columns are redrawn on a terminal. This needs no request to the
 /// agent.
@@ -49,7 +50,7 @@ pub(super) fn run(folder: &Path, view: &View) -> ExitCode {
     }
 }
 
-/// Why the output ends.
+/// Why `quorate status --watch` stops following the agent.
 enum StreamEnd {
     Interrupted,
     AgentEnded,

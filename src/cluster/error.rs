@@ -48,7 +48,7 @@ pub enum StartError {
         folder: PathBuf,
         /// The previous name.
         before: String,
-        /// The current name.
+        /// The host name that the machine has now.
         host: String,
     },
     /// The state directory belongs to a cluster, but the agent was started in standalone mode.
@@ -61,7 +61,7 @@ pub enum StartError {
     OfCluster {
         /// The state directory.
         folder: PathBuf,
-        /// The cluster options of the last start.
+        /// The cluster options with which the agent was last started.
         options: String,
     },
     /// The directory contains files that are not part of an agent's state.
@@ -105,7 +105,7 @@ pub enum StartError {
     DataGone {
         /// The state directory.
         folder: PathBuf,
-        /// The words that describe the data in the error message, such as "is missing".
+        /// What is wrong with etcd's data, as a part of the error message, such as "is missing".
         found: &'static str,
     },
     /// The state directory is a copy of a directory that another agent uses.
@@ -119,7 +119,8 @@ pub enum StartError {
         folder: PathBuf,
         /// The host whose directory was copied.
         host: String,
-        /// ` at http://10.0.0.7:2379`, or empty if that host runs no etcd.
+        /// Where the original host runs etcd, as a part of the error message, such as
+        /// ` at http://10.0.0.7:2379`. Empty if the original host runs no etcd.
         at: String,
     },
     /// Another agent uses the host name.
@@ -148,7 +149,8 @@ pub enum StartError {
         by: String,
         /// The flag that sets the port.
         flag: &'static str,
-        /// How to stop the process, if quorate recognises the program; otherwise empty.
+        /// Advice on stopping the program that uses the port. Empty if quorate does not recognise
+        /// the program.
         advice: &'static str,
     },
     /// The address does not belong to this host.
@@ -176,9 +178,9 @@ pub enum StartError {
         url: String,
         /// The flag to change.
         flag: &'static str,
-        /// The scheme to suggest for the flag.
+        /// The scheme (`http` or `https`) of the URL that the error message suggests.
         scheme: &'static str,
-        /// The port to suggest for the flag.
+        /// The port of the URL that the error message suggests.
         port: u16,
     },
     /// Anybody on the network could read the metrics.
@@ -190,7 +192,7 @@ pub enum StartError {
         /// The URL.
         url: String,
     },
-    /// Anybody on the network could read and change the store.
+    /// The URL would let anybody on the network read and change the store.
     #[error(
         "{url} would let anyone on the network read and change the store; use https://, or pass \
          `--insecure-network` to allow this"
@@ -205,11 +207,11 @@ pub enum StartError {
     /// The seed URL has a peer port instead of a client port.
     #[error("{seed} is the peer port of {host}; use its client URL: --seeds {client}")]
     PeerPort {
-        /// The seed as given.
+        /// The URL that the user passed in `--seeds`.
         seed: String,
-        /// The host that the port belongs to.
+        /// The name of the host that the seed URL points to.
         host: String,
-        /// The URL to use instead.
+        /// The client URL that the user should pass in `--seeds` instead of the peer URL.
         client: String,
     },
     /// A seed URL contains the name of another host, but the name resolves to this host. No other
@@ -234,9 +236,9 @@ pub enum StartError {
     ForeignCluster {
         /// The seed.
         seed: String,
-        /// The seed's cluster.
+        /// The ID of the cluster that the seed belongs to.
         theirs: String,
-        /// This host's cluster.
+        /// The ID of the cluster that this host belongs to.
         ours: String,
     },
     /// etcd cannot listen on a name that does not resolve.
@@ -248,7 +250,7 @@ pub enum StartError {
         /// The name.
         name: String,
     },
-    /// The URL of a flag is not valid.
+    /// The user passed an invalid URL in a command-line option.
     #[error("{flag} {url}: {why}")]
     BadUrl {
         /// The flag.
@@ -288,7 +290,7 @@ pub enum StartError {
     Io {
         /// The failed operation, for instance `cannot write`.
         what: &'static str,
-        /// The file or directory. The path is empty if the operation has none.
+        /// The file or directory on which the operation failed. Empty if no path was involved.
         path: PathBuf,
         /// The system's error.
         #[source]

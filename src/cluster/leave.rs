@@ -19,10 +19,10 @@ const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.
 const SUCCESSION: Duration = Duration::from_secs(45);
-/// The time limit for removing this member through another voter. It is just above the 7 s after
-/// which etcd itself gives up.
+/// The time limit for [`Command::RemoveSelf`], which asks another voter to remove this member. The
+/// limit is just above the 7 s after which etcd itself gives up.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
-/// How long etcd may take to exit by itself after its member was removed.
+/// How long this host's etcd may take to exit by itself after it was removed from the cluster.
 const SETTLE: Duration = Duration::from_secs(1);
 /// How long etcd may take to exit after SIGTERM. In `Mode::Hurry`, the limit is `TERM_HURRY`
 /// instead.
@@ -38,16 +38,16 @@ pub enum Mode {
     Leave,
     /// Stop without waiting for the cluster (after a second signal).
     Hurry,
-    /// Kill etcd (after a third signal).
+    /// Kill etcd at once. This mode applies when the agent receives a third stop signal.
     Now,
 }
 
-/// The state of this host's etcd when the stop begins.
+/// The state of this host's etcd at the moment when the agent begins to shut down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoleAtLeave {
     /// The agent runs an etcd.
     pub child: bool,
-    /// This etcd has become a member of the cluster and serves clients.
+    /// Whether this host's etcd is a member of the cluster and serves clients.
     pub member: bool,
 }
 
@@ -56,17 +56,18 @@ pub struct RoleAtLeave {
 pub enum Command {
     /// Find out whether this member is the only voter, and how many other voters answer.
     Look,
-    /// Save the phase `leaving` and the other members' URLs in the state directory.
+    /// Write two things to the state directory: the phase `leaving`, and the URLs of the other
+    /// members.
     Prepare,
-    /// Write the request to leave (`leave/H`).
+    /// Ask the controller to remove this member, by writing the key `leave/HOST` to the store.
     Ask,
     /// Record in the store that this host's absence is planned.
     Note,
-    /// Move the leadership to another voter that answers, if this member leads.
+    /// If this member is the leader, move the leadership to another reachable voter.
     HandOver,
     /// Ask another voter to remove this member, provided that the remaining voters have a quorum.
     RemoveSelf,
-    /// Archive the data and forget the membership.
+    /// Archive etcd's data directory, and forget that this host was a member.
     Archive,
     /// Stop the controller task, and the task that keeps this host's name registered in the store.
     /// If the second task kept running, it would undo [`Command::Revoke`].
@@ -83,7 +84,7 @@ pub enum Command {
     Exit,
 }
 
-/// Progress of a stop, for the log.
+/// A message for the log that says how far this host got with leaving the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReport {
     /// The member stays in the cluster, because it is the only voter or because the cluster has no
@@ -121,7 +122,7 @@ pub enum Event {
         /// This host's member is no longer in the cluster.
         removed: bool,
     },
-    /// A further request to stop, for example a second signal.
+    /// The agent was asked to stop again while it is shutting down, for example by a second signal.
     Wish(Mode),
     /// Time has passed.
     Time,
@@ -145,7 +146,7 @@ enum Step {
     Over,
 }
 
-/// The progress of a stop.
+/// The state machine that stops this host's etcd and, on request, leaves the cluster.
 #[derive(Clone, Debug)]
 pub struct Leave {
     mode: Mode,
@@ -154,7 +155,8 @@ pub struct Leave {
     until: Duration,
     child: bool,
     member: bool,
-    /// Whether this host's member was removed. If so, etcd's data directory must be archived.
+    /// Whether this host's etcd was removed from the cluster. If so, its data directory must be
+    /// archived.
     left: bool,
     /// Whether this host is the only voter, and has to wait until another host has become a voter.
     hands_on: bool,
@@ -451,7 +453,8 @@ mod tests {
         assert_eq!(way(Mode::Leave, VOTER, &third).0, [Look, Cease, Term, Cease, Kill, Exit]);
         assert_eq!(way(Mode::Now, VOTER, &[ENDED]).0, [Cease, Kill, Exit]);
         assert_eq!(way(Mode::Now, RoleAtLeave::default(), &[]).0, [Cease, Exit]);
-        // Results of the skipped steps no longer change anything.
+        // A second signal arrives while `Look` is still running. Results that arrive after that
+        // signal are ignored.
         let late = [Wish(Mode::Hurry), SEEN, Done, Event::Failed, ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &late).0, [Look, Cease, Term, Exit]);
         // A request that is less urgent than the current one is ignored. A request to leave is also

@@ -16,13 +16,15 @@ use crate::kind::TEMPORARY;
 /// The kernel's number for a watch. The kernel does not reuse it.
 pub(super) type Wd = i32;
 
-/// A command for the caller of [`PathRegistry::next_command`].
+/// An operation that the registry needs its caller to carry out. The caller gets each operation
+/// from [`PathRegistry::next_command`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WatchCommand {
     /// Watch this directory, and report the result with [`PathRegistry::armed`].
     Arm {
         dir: PathBuf,
-        /// Also report changes to the content of entries, not only new and removed entries.
+        /// Whether to also report changes to the content of entries. New and removed entries are
+        /// always reported.
         content: bool,
         /// Whether to follow a symbolic link at the end of the path. This is true only for a path
         /// that was passed to [`PathRegistry::add`], and for its ancestors. Links below a
@@ -52,7 +54,7 @@ pub enum Scope {
     Tree,
 }
 
-/// The kind of a kernel event.
+/// What happened in a watched directory, according to an inotify event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Happened {
     /// An entry was created, removed or moved.
@@ -85,11 +87,12 @@ struct Dir {
     /// has any references, it holds one to its parent `/a`, and so on. A watch on a directory's
     /// entries holds a reference to that directory itself.
     requests: usize,
-    /// How many recursively watched trees contain this directory, other than as their root.
+    /// How many recursive watches ([`Scope::Tree`]) have found this directory below their path. A
+    /// recursive watch on `/a` counts for `/a/b`, but not for `/a` itself.
     found: usize,
     /// For each file name in this directory, the watch IDs that receive the events of that file.
     names: HashMap<Box<OsStr>, IdSet>,
-    /// The watch IDs that receive the events of all entries in this directory.
+    /// The IDs of the watches that cover every entry in this directory, whatever its name.
     all: BTreeSet<u64>,
     watch: Watch,
 }
@@ -123,7 +126,7 @@ impl Dir {
 struct Want {
     path: Arc<Path>,
     scope: Scope,
-    /// For a tree: the directories below the path that are known so far.
+    /// The subdirectories found so far, at any depth. Used only with [`Scope::Tree`].
     #[expect(clippy::box_collection, reason = "saves memory: most paths are not trees")]
     found: Option<Box<BTreeSet<PathBuf>>>,
 }
@@ -143,22 +146,23 @@ impl Want {
     }
 }
 
-/// The requested paths, their directories and the state of the watches.
+/// Tracks the paths that callers want to watch, and the inotify watches on directories that are
+/// needed for those paths.
 #[derive(Debug, Default)]
 pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// For each directory name, how many paths in `dirs` end in that name. This speeds up the usual
-    /// inotify event, which is about a plain file. If the file's name is missing from this map, the
-    /// search in `dirs` can be skipped.
+    /// Counts the paths in `dirs` by their last component. Most inotify events are about a plain
+    /// file. If the file's name is missing from this map, the search in `dirs` can be skipped.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.
     paths: HashMap<Wd, BTreeSet<PathBuf>>,
     to_arm: BTreeSet<PathBuf>,
     to_disarm: Vec<Wd>,
-    /// Newly watched directories in trees, whose entries are not known yet.
+    /// The directories that still have to be listed, so that a recursive watch can find their
+    /// subdirectories.
     to_list: BTreeSet<PathBuf>,
     /// Directories that could not be watched because the kernel's limit on watches was reached.
     /// They are tried again when a watch is freed.
@@ -545,7 +549,7 @@ impl PathRegistry {
         ids
     }
 
-    /// All IDs that watch something in this directory, at any depth.
+    /// Returns the IDs of all watches on entries of the directory `path`, at any depth.
     fn below(&self, path: &Path) -> BTreeSet<u64> {
         self.under(path).flat_map(|(_, dir)| dir.ids()).collect()
     }

@@ -15,19 +15,20 @@ use super::paths::{Happened, Wd};
 /// How many bytes are read at a time: about a thousand events.
 const BUFFER: usize = 64 << 10;
 
-/// The size of the longest event in bytes: its header and a name.
+/// The maximum size of one inotify event in bytes. An event consists of a header and a file name.
 const EVENT_MAX: usize = 16 + 256;
 
 /// The reader starts to pause after this many irrelevant reads in a row. A read is irrelevant if
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The length of the first pause between reads of the inotify queue. During the pause, the agent
-/// can rename several files without waking this task for each rename.
+/// The shortest pause between reads of the inotify queue. The reader pauses while events are
+/// irrelevant, so that the agent can rename several files without waking the reader each time.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause between reads. The pause grows while irrelevant events keep arriving, for
-/// example while a process writes to an unmanaged file in a watched directory.
+/// The upper limit for the pause between reads of the inotify queue. The pause grows while
+/// irrelevant events keep arriving, for example while a process writes to an unmanaged file in a
+/// watched directory.
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
 /// Two reads count as "in a row" for [`IRRELEVANT_READS`] if at most this time lies between them.
@@ -36,11 +37,11 @@ const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
 pub(super) struct InotifyQueue {
-    /// `None` after an error.
+    /// The inotify instance to read from. `None` if registering it with Tokio failed after a pause.
     queue: Option<Queue>,
     buffer: Vec<u8>,
-    /// The number of consecutive reads without an event for a watched path. The field `last` is the
-    /// time of the latest read.
+    /// How many reads in a row were irrelevant. A read is irrelevant if none of its events concerns
+    /// a watched path. The field `last` is the time of the latest read.
     irrelevant: u32,
     last: Option<Instant>,
 }
@@ -52,7 +53,7 @@ enum Queue {
 }
 
 impl InotifyQueue {
-    /// Registers the instance with the current runtime.
+    /// Creates the queue, and registers `inotify` with the current Tokio runtime.
     pub(super) fn open(inotify: Inotify) -> io::Result<Self> {
         let queue = Some(Queue::Open(pollable(inotify)?));
         Ok(InotifyQueue { queue, buffer: vec![0; BUFFER], irrelevant: 0, last: None })
@@ -208,8 +209,8 @@ mod tests {
             assert_eq!(took >= PAUSE_MIN, number >= IRRELEVANT_READS, "{number}: {took:?}");
             queue.note_relevance(false, Instant::now());
         }
-        // The last iteration above started another pause. So the first event of this loop is still
-        // delayed, but the later ones are not.
+        // The queue is still paused because of the irrelevant events above. So the first event of
+        // this loop is delayed. That event is relevant, so no further pause follows.
         for number in 100..103 {
             let took = event_delay(&mut queue, dir.path(), number).await;
             assert_eq!(took >= PAUSE_MIN, number == 100, "{number}: {took:?}");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Time without a write before a file is checked.
+/// An unclosed file is checked once nothing has been written to it for this long.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The watch IDs of files that were written but not closed, with the time of the last write.
@@ -28,7 +28,7 @@ impl Unclosed {
         self.written.remove(&id);
     }
 
-    /// When [`Unclosed::at_rest`] has to be called next.
+    /// Returns the time at which the next call of [`Unclosed::at_rest`] is due.
     pub(super) fn next(&self) -> Option<Instant> {
         self.check_at
     }

@@ -19,7 +19,7 @@ use crate::kind::{MoveAnnouncer, Watch, led_to};
 /// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are
 /// for the targets of these links.
 const IDS_PER_SOURCE: u64 = 16;
-/// IDs below this value belong to the graph file and the `--collect` file.
+/// Watch IDs below this value are reserved for watching the graph file and the `--collect` file.
 const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
 
 /// The watches of a vertex. Most vertices watch only one path. Any further watches go into the
@@ -34,13 +34,14 @@ struct VertexWatches {
 
 #[derive(Default)]
 struct OtherWatches {
-    /// The watch IDs of all paths but the first.
+    /// The watch IDs of the vertex's second and later paths. The ID of the first path is in
+    /// [`VertexWatches::first`].
     paths: Vec<u64>,
     commands: Vec<u64>,
     /// The commands that have not yet reported a successful or failed start.
     starting: BTreeSet<u64>,
     keys: Vec<String>,
-    /// How many timers belong to the vertex's current watches.
+    /// How many interval timers the vertex has now.
     ticks: usize,
 }
 
@@ -73,13 +74,14 @@ struct Tick {
     epoch: u64,
 }
 
-/// The meaning of a watch event for its vertex.
+/// Reports to a vertex that something it watches has changed, or that its watches have failed or
+/// work again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WatchNews {
     /// The vertex that this watch belongs to.
     pub(crate) vertex: VertexId,
-    /// `None` if the state of the watches is unchanged. `Some(Some(error))` reports a new error,
-    /// and `Some(None)` means that all watches now work.
+    /// The new state of the vertex's watches, or `None` if the state is unchanged.
+    /// `Some(Some(error))` reports a new error, and `Some(None)` means that all watches now work.
     pub(crate) watching: Option<Option<String>>,
     /// Something that the vertex watches has changed.
     pub(crate) happened: bool,
@@ -90,7 +92,7 @@ pub(crate) struct Watches {
     file_watcher: FileWatcherHandle,
     commands: Commands,
     next: u64,
-    /// The vertex that each watched path or command belongs to, by watch ID.
+    /// Maps the watch ID of each path or command to the vertex that requested the watch.
     paths: HashMap<u64, VertexId>,
     keys: BTreeMap<String, BTreeSet<VertexId>>,
     ticks: BinaryHeap<Reverse<Tick>>,
@@ -137,7 +139,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Whether this ID belongs to the graph file or the `--collect` file.
+    /// Whether this watch ID is reserved for watching the graph file or the `--collect` file.
     pub(crate) fn is_source(id: u64) -> bool {
         id < SOURCE_IDS
     }
@@ -221,9 +223,9 @@ impl Watches {
                 {
                     let id = self.new_id(&vertex);
                     vertex_watches.add_path(id);
-                    // The ID stays registered even if the request fails. The file watcher then
-                    // watches as many of the path's directories as it can. It sends an event once
-                    // the problem is gone.
+                    // Even if watching the path fails, the file watcher keeps the ID. It watches as
+                    // many of the path's directories as it can, and sends an event once the problem
+                    // is gone.
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }
@@ -422,7 +424,7 @@ impl Watches {
         watched.flatten().cloned().collect()
     }
 
-    /// The vertices that watch any key.
+    /// Returns all vertices that watch at least one key in the store.
     pub(crate) fn of_any_key(&self) -> BTreeSet<VertexId> {
         self.keys.values().flatten().cloned().collect()
     }

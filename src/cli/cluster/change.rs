@@ -213,7 +213,7 @@ pub(super) fn remove(args: &Remove) -> Result<u8, CommandError> {
     print_done(&args.wait, &planned, &format!("{} was removed from the cluster", args.host))
 }
 
-/// `cluster move-leader`
+/// Runs `cluster move-leader`, which asks the agent to move etcd's leadership to another voter.
 pub(super) fn move_leader(args: &MoveLeader) -> Result<u8, CommandError> {
     request_and_print(&args.which, &Request::MoveLeader { host: args.host.clone() }, args.json)
 }

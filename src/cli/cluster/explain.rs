@@ -1,4 +1,5 @@
-//! `quorate cluster explain [FILE]` shows the last decision of the controller and its reasons.
+//! `quorate cluster explain` shows the latest decision about the cluster's membership, with the
+//! reasons. Given a file with saved `--json` output, the command recomputes the decision.
 
 use std::path::{Path, PathBuf};
 

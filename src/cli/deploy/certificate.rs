@@ -21,8 +21,8 @@ const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
 /// The file that lists the client URLs of the cluster, one per line.
 const URLS: &str = "urls";
-/// A cluster's directory is named after the hash of the CA certificate. The name uses this many
-/// leading digits.
+/// The certificate for each cluster is saved in a separate directory. The directory's name is the
+/// hash of the cluster's CA certificate, cut to this many digits.
 const DIGITS: usize = 16;
 
 fn root() -> PathBuf {

@@ -28,7 +28,7 @@ const PLACE: &str = "/deployed";
 /// first.
 const NAMED_FILES: usize = 5;
 
-/// One parsed graph file of the directory. Several hosts can share it.
+/// One parsed graph file of a deploy. Several hosts can use the same file.
 struct Part {
     name: String,
     text: Arc<str>,
@@ -98,7 +98,7 @@ pub(super) struct Mistake {
 /// The result of a check.
 #[derive(Default)]
 pub(super) struct Checked {
-    /// The hosts that the change is meant for.
+    /// The hosts that the checked deploy or rollback is meant for.
     pub(super) hosts: Vec<HostName>,
     pub(super) mistakes: Vec<Mistake>,
     /// The mistakes as text for a terminal.
@@ -118,7 +118,8 @@ pub(super) struct Change<'a> {
     pub(super) lists_changes: bool,
 }
 
-/// Compiles the graph of each host before and after a change.
+/// Checks a deploy or rollback, by compiling the graph that each host would run afterwards. If
+/// [`Change::lists_changes`] is set, also lists how that graph differs from the host's current one.
 pub(super) async fn check(
     store: &dyn Store,
     known: &Known,
@@ -281,7 +282,7 @@ fn template_mistakes(
 #[derive(Default)]
 struct Mistakes {
     all: Vec<(Mistake, Diagnostic, Arc<str>)>,
-    /// The index of each mistake in `all`, by file, line, column and message.
+    /// Maps the file, line, column and message of each mistake to its index in `all`.
     places: HashMap<(String, usize, usize, String), usize>,
 }
 
@@ -384,8 +385,8 @@ impl Checked {
     }
 }
 
-/// Names the files in which two deployed directories differ. `None` unless `old` and `new` are both
-/// directories in `inputs`.
+/// Compares two deployed directories, and names the files that were added, changed or removed.
+/// Returns `None` unless `old` and `new` are both directories in `inputs`.
 fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> Option<String> {
     let files = |directory: &str| {
         let prefix = format!("{}/", directory.trim_end_matches('/'));

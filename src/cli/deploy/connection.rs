@@ -53,7 +53,8 @@ pub(super) struct Connected {
 }
 
 impl Connection {
-    /// Selects the cluster of an agent on this host.
+    /// Returns the options for connecting through a local agent. The parameter `which` selects the
+    /// agent.
     pub(super) fn here(which: Which) -> Self {
         let (seeds, token_file, join_port) = (Vec::new(), None, None);
         let (cert_file, key_file, trusted_ca_file) = (None, None, None);
@@ -101,7 +102,8 @@ impl Connection {
         Ok(StoreAccess { authority, certificate: own, ..access })
     }
 
-    /// Exchanges the token for a new certificate. Without a token, returns the saved certificate.
+    /// Returns this machine's client certificate. With `--token-file`, requests a new certificate
+    /// from the cluster. Otherwise uses the saved certificate, and renews it when due.
     async fn certificate(&self, host: &str) -> Result<Deployer, CommandError> {
         let (seeds, port) = (&self.seeds, self.join_port);
         let name = name(host);
@@ -146,7 +148,7 @@ fn name(host: &str) -> String {
     name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned()
 }
 
-/// Asks the agent in this state directory how to reach the store.
+/// Asks a local agent how to reach the store. `folder` is the agent's state directory.
 fn ask(folder: &Path) -> Result<StoreAccess, CommandError> {
     let answer = socket::ask_cluster(folder, &Request::StoreAccess);
     match answer {

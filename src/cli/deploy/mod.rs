@@ -37,7 +37,7 @@ const EXIT_HOSTS: u8 = 6;
 /// The exit code after Ctrl-C.
 const EXIT_INTERRUPTED: u8 = 130;
 
-/// The end of the message about a directory with mistakes.
+/// The text that is appended to the error message when the files to deploy contain mistakes.
 const NOTHING_DEPLOYED: &str = "; nothing was deployed";
 
 const EXAMPLES: &str = "\
@@ -419,7 +419,7 @@ async fn plan(path: &Path, on: &[String], json: bool, connected: &Connected) -> 
     Ok((show::plan(&known, &checked, path, on.as_deref(), json), 0))
 }
 
-/// The exit code after the hosts have reached these states.
+/// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.
 fn exit_code(states: &BTreeMap<HostName, HostState>) -> u8 {
     if states.values().any(HostState::is_bad) { EXIT_HOSTS } else { 0 }
 }

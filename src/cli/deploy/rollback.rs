@@ -1,4 +1,5 @@
-//! `quorate deploy rollback` marks deploys as rolled back and waits for the hosts.
+//! `quorate deploy rollback` marks deploys as rolled back, and waits until the hosts have applied
+//! the rollback.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +16,10 @@ use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    // Choose the deploys to undo before taking the lock. Suppose two people roll back deploy 7 at
-    // the same time. Both choose 7, and the second command fails because the deploys have changed.
-    // If that command chose only after getting the lock, it would undo deploy 6 by mistake.
+    // First choose which deploys to undo, and only then take the deploy lock. Suppose two people
+    // roll back deploy 7 at the same time. Both choose 7, and the second command fails because the
+    // deploys have changed. In the opposite order, the second command would undo deploy 6 by
+    // mistake.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;

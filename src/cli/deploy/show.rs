@@ -110,7 +110,7 @@ pub(super) fn list(deploys: &Deploys, json: bool) -> String {
     }
 }
 
-/// Lists the changes, and groups hosts that have the same changes.
+/// Lists the resource changes of each host. Hosts with identical changes share one entry.
 fn changes(
     checked: &Checked,
     only: impl Fn(&Difference) -> bool,

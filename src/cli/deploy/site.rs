@@ -21,10 +21,10 @@ use crate::store::{Compare, Entry, Snapshot, Store, StoreError};
 /// The deploys and the hosts of a cluster at one moment.
 pub(super) struct Known {
     pub(super) deploys: Deploys,
-    /// The stored records of these deploys, with their revisions.
+    /// The raw store entries from which the field `deploys` was parsed, with their revisions.
     records: Vec<Entry>,
     pub(super) hosts: BTreeMap<HostName, KnownHost>,
-    /// Labels, decommissioned hosts and the policy.
+    /// The cluster's settings: host labels, decommissioned hosts and the export policy.
     pub(super) site: Arc<Site>,
     pub(super) exports: Exports,
 }
@@ -57,7 +57,7 @@ impl Known {
         missing.chain(same).collect()
     }
 
-    /// The numbers of the deploys that at least one host runs.
+    /// Returns the ID of each deploy that is running on at least one host.
     pub(super) fn running(&self) -> BTreeSet<u64> {
         self.hosts.values().filter_map(KnownHost::runs).collect()
     }
@@ -78,7 +78,7 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The returned `Site` should predict the state after the deploy. If authentication is on, all
+    // The caller checks how the hosts would behave after a deploy. If authentication is on, all
     // exports will be authenticated by then, because each host will have written them again. So
     // pretend that authentication has been on since revision 0.
     let proved = record.filter(|record| record.on).map(|_| 0);

@@ -14,7 +14,7 @@ const GIT: &str = ".git";
 /// If the user deploys a single graph file instead of a directory, the file gets this name.
 const SITE_FILE: &str = "site.yaml";
 
-/// A file on this machine.
+/// A file that was found in the directory to deploy. Its content has not been read yet.
 struct Found {
     /// The path, relative to the deployed directory.
     path: String,

@@ -1,5 +1,5 @@
-//! `quorate deploy DIRECTORY` checks a directory, stores it, and waits for the hosts. With
-//! `--steps`, the command deploys to a larger group of hosts in each step.
+//! `quorate deploy DIRECTORY` checks a directory, stores it, and waits until the hosts have applied
+//! it. With `--steps`, the command deploys to a larger group of hosts in each step.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -55,8 +55,8 @@ pub(super) async fn run(
         return Ok(new.apply(known).await?.answer(output));
     }
     let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
-    // A deploy in steps goes to a few hosts first, as a test. A host without a graph file applies
-    // nothing and would test nothing, so leave it out.
+    // With `--steps`, a few hosts get the deploy first, as a test. A host without a graph file
+    // applies nothing and would test nothing, so leave it out.
     let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
     let online: Vec<HostName> = hosts.filter(is_reporting).collect();
     let begun = known.deploys.newest().map(|(_, record)| record);
@@ -89,7 +89,7 @@ struct NewDeploy<'a> {
     connected: &'a Connected,
 }
 
-/// A stored deploy and the states of its hosts.
+/// The result of a deploy: its number, and the state that each target host has reached.
 struct Applied {
     id: u64,
     /// Whether this command wrote the deploy's record.
@@ -144,7 +144,7 @@ impl NewDeploy<'_> {
         })
     }
 
-    /// Compiles the directory for each host that the deploy targets. Fails if there is a mistake.
+    /// Compiles the graph that each host would get from this deploy. Fails if there is a mistake.
     async fn check(&self, known: &Known) -> Result<Checked, CommandError> {
         let (id, _, after) = with_new(known, &self.directory, self.on.clone(), &self.connected.by);
         let change =
@@ -172,7 +172,8 @@ impl NewDeploy<'_> {
         Ok(Applied { id, is_new, states })
     }
 
-    /// Stores the directory. Returns the number of its deploy, and the updated list of all deploys.
+    /// Writes this deploy to the cluster's store, unless it is already there. Returns the deploy's
+    /// number, and the updated list of all deploys.
     async fn store(&self, known: &mut Known) -> Result<(u64, Deploys), CommandError> {
         let Connected { store, by, .. } = self.connected;
         let (mut id, mut upload) = self.upload(known)?;
@@ -192,7 +193,8 @@ impl NewDeploy<'_> {
         writer: &Writer,
         known: &mut Known,
     ) -> Result<(u64, Option<Upload<'_>>), CommandError> {
-        // Another command may have deployed since the check.
+        // Another command may have deployed since this command checked its files for mistakes. In
+        // that case, check the files again.
         if read_deploys(&*self.connected.store).await? != known.deploys {
             *known = Known::read(&*self.connected.store).await?;
             self.check(known).await?;
@@ -262,7 +264,8 @@ impl NewDeploy<'_> {
         self.apply(known).await
     }
 
-    /// Rolls back the deploy of a failed stage.
+    /// Rolls back the deploy after one of its steps (`--steps`) has failed. The parameter `stage`
+    /// is the result of that step.
     async fn undo(&self, stage: &Applied) -> Answer {
         self.output.progress(stage.text());
         let before = read_deploys(&*self.connected.store).await?;

@@ -19,9 +19,9 @@ use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, StoreError, Tx
 
 /// If a command is killed, its lock expires after this time.
 const LEASE: Duration = Duration::from_secs(30);
-/// How long the store may take to release the lock.
+/// How long a command waits for the store when it releases the deploy lock.
 const RELEASE: Duration = Duration::from_secs(2);
-/// How often the lease is renewed.
+/// How often a command renews the lease of the deploy lock while it holds the lock.
 const RENEWAL: Duration = Duration::from_secs(10);
 /// How many pieces of a deploy's data are written in one transaction. A piece has up to 500 KiB,
 /// and etcd limits a transaction to 1.5 MiB.
@@ -33,7 +33,7 @@ const OPERATIONS: usize = 100;
 #[derive(Serialize, Deserialize)]
 struct Holder {
     by: String,
-    /// Distinguishes two commands of the same user.
+    /// A random UUID. It tells two `quorate deploy` processes of the same user apart.
     run: String,
 }
 
@@ -41,7 +41,7 @@ struct Holder {
 /// [`release`] can revoke it after Ctrl-C.
 static HELD: Mutex<Option<(Arc<dyn Store>, LeaseId)>> = Mutex::new(None);
 
-/// Releases the lock, if this process holds it.
+/// Releases the deploy lock in the store, if this process holds that lock.
 pub(super) async fn release() {
     let held = HELD.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some((store, lease)) = held
@@ -160,7 +160,8 @@ impl Writer {
 pub(super) struct Upload<'a> {
     pub(super) id: u64,
     pub(super) record: DeployRecord,
-    /// Empty if the data are already stored and only the record changes.
+    /// The deploy's packed files. Empty if the files are already in the store, and only the field
+    /// `record` has to be written.
     pub(super) data: &'a [u8],
 }
 

@@ -20,7 +20,7 @@ use crate::exchange::requests::{Answer, Request, listing};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
 
-/// A difference between the file and the published exports.
+/// An export that differs between the user's graph file and what this host has published.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
     /// `+` new, `~` changed, `-` withdrawn, `!` rejected, `?` unknown because the export has

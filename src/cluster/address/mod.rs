@@ -154,7 +154,7 @@ fn same(a: &Url, b: &Url) -> bool {
     a.port == b.port && (a.host == b.host || (a.address().is_some() && a.address() == b.address()))
 }
 
-/// A flag, and the default port for its URLs.
+/// The name of an option that takes URLs, and the port to use if a URL has none.
 type Flag = (&'static str, u16);
 
 fn parse_all(flag: Flag, typed: &[String], tls: bool) -> Result<Vec<Url>, StartError> {
@@ -204,7 +204,8 @@ mod tests {
         list.iter().map(|s| (*s).to_owned()).collect()
     }
 
-    /// Calls `choose` with these flags. Returns the remaining seeds, or the error message.
+    /// Calls [`choose`] as if the user had passed these URLs. Returns the chosen client URLs, peer
+    /// URLs and seeds as one line, or the error message.
     fn judged(client: &[&str], peer: &[&str], seeds: &[&str], insecure: bool) -> String {
         let (client, peer, seeds) = (texts(client), texts(peer), texts(seeds));
         let typed = Typed {

@@ -97,7 +97,7 @@ pub enum Mode {
 pub struct Child<'a> {
     /// The identity of the host.
     pub identity: &'a StateIdentity,
-    /// Whether etcd creates a cluster.
+    /// Whether etcd creates a new cluster or becomes part of an existing one.
     pub mode: Mode,
     /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). With this check,
     /// etcd rejects a change until all voters have been connected for 5 s. So adding each new voter
@@ -111,7 +111,8 @@ pub struct Child<'a> {
     pub data_dir: &'a str,
     /// The URLs on which etcd listens for clients. They contain IP addresses, not host names.
     pub listen_client: &'a [String],
-    /// The URLs on which etcd listens for members. They contain IP addresses, not host names.
+    /// The URLs on which etcd accepts connections from other members. These URLs contain IP
+    /// addresses, not host names.
     pub listen_peer: &'a [String],
     /// The advertised client URLs.
     pub client: &'a [String],
@@ -131,7 +132,7 @@ pub fn member_name(identity: &StateIdentity) -> String {
     name_of(&identity.hostname, &identity.instance)
 }
 
-/// The member name for a host and an instance.
+/// Builds an etcd member name from a host name and the instance ID of the host's state directory.
 pub fn name_of(host: &str, instance: &str) -> String {
     format!("{host}-{}", instance.get(..INSTANCE).unwrap_or(instance))
 }

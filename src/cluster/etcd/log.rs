@@ -4,7 +4,7 @@
 
 use serde::Deserialize;
 
-/// The meaning of a log line, or of the last lines before an exit.
+/// The kind of problem that etcd reports in a log line, or in its last lines before it exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// etcd was started with an outdated list of members.
@@ -15,7 +15,7 @@ pub enum Class {
     Amnesia,
     /// This etcd version cannot join the cluster.
     Version,
-    /// Another process uses a port.
+    /// A port that etcd needs is in use by another process.
     Port,
     /// Another process has locked the data directory.
     Locked,

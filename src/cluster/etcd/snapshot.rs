@@ -14,7 +14,7 @@ pub const ASKED: &str = "asked";
 /// The disk space, in bytes, that snapshots must leave free for etcd. etcd's write-ahead log grows
 /// in files of 64 MiB, and etcd exits if it cannot write the next file.
 pub const RESERVE: u64 = 256 << 20;
-/// The interval between two snapshots of a host, in seconds.
+/// How often a host saves an automatic snapshot of etcd's data, in seconds.
 pub const EVERY: u64 = 6 * 3600;
 /// How long a host waits before its first snapshot, in seconds. A new cluster holds little data, so
 /// the first snapshot is not urgent.
@@ -23,7 +23,7 @@ pub const FIRST: u64 = 600;
 const SHORTEST: u64 = 3600;
 /// The size of the hash that etcd appends to the database.
 pub const HASH: usize = 32;
-/// The suffix of every file name.
+/// The file name extension of snapshot files.
 const END: &str = ".db";
 
 /// A snapshot in a state directory.
@@ -144,7 +144,7 @@ impl Check {
         self.tail.drain(..known);
     }
 
-    /// The number of bytes added so far.
+    /// Returns how many bytes have been passed to [`Check::take`] so far.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

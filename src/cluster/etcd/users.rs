@@ -41,7 +41,7 @@ pub struct AuthRecord {
     pub on: bool,
     /// The host whose agent received the request to change these settings.
     pub by: String,
-    /// Seconds since 1970, for display only.
+    /// When these settings were changed, in seconds since 1970. Used only for display.
     pub at: u64,
     /// Additional channels to which hosts may export (`--channel`). Channels that are in use or
     /// appear in the export policy are always allowed.
@@ -61,7 +61,7 @@ impl AuthRecord {
 pub struct Right {
     /// Whether the role may also write the keys.
     pub write: bool,
-    /// The first key.
+    /// The key that the permission covers, or the start of the range of keys.
     pub key: String,
     /// The exclusive end of the range; empty for a single key.
     pub end: String,

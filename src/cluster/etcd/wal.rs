@@ -4,7 +4,8 @@
 /// How many bytes at the start of a log are read.
 pub const HEAD: u64 = 512;
 
-/// The IDs at the start of a log.
+/// The member and the cluster that a write-ahead log belongs to. etcd writes both IDs at the start
+/// of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The member's id.
@@ -26,8 +27,8 @@ pub struct WalEnd {
 const METADATA: u64 = 1;
 /// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
-/// How many records to search for the IDs. The IDs are not in the first record, which always holds
-/// a checksum.
+/// The member ID and the cluster ID must appear within this many records from the start of a log.
+/// They are never in the first record, which holds a checksum.
 const LOOKED_AT: usize = 4;
 
 /// Reads the IDs from the start of a log. Returns `None` if there are none.
@@ -67,13 +68,15 @@ fn records(mut log: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The value of a field. The field's type decides whether the value is a number or a byte string.
+/// The value of one field in a protobuf message: a number or a byte string, depending on the
+/// field's wire type.
 struct Field<'a> {
     number: u64,
     bytes: &'a [u8],
 }
 
-/// Finds a field in a protocol buffer that contains only numbers and byte strings.
+/// Returns the field with the number `wanted` from a protobuf message. The parser supports only
+/// numbers (varints) and byte strings, and returns `None` when it meets another wire type.
 fn field(mut message: &[u8], wanted: u64) -> Option<Field<'_>> {
     loop {
         let (tag, rest) = varint(message)?;

@@ -1,6 +1,6 @@
-//! Opens, continues and closes tickets. A ticket is a record in the store that describes one
-//! membership change. When the controller requests a change, etcd's response can be lost. The
-//! controller therefore checks the member list to learn whether the change was made.
+//! Tracks a membership change from start to end, using a record in the store that is called a
+//! ticket. When the controller requests a change, etcd's response can be lost. The controller
+//! therefore checks the member list to learn whether the change was made.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use crate::cluster::topology::{Member, Topology, key_of};
 /// How many seconds a host must wait after a failed join: the initial value and the maximum. The
 /// wait doubles with each failure.
 const QUARANTINE: (u64, u64) = (10, 600);
-/// The outcome of a change that was made.
+/// The text that marks a membership change as completed in the cluster's history.
 pub const DONE: &str = "done";
-/// The outcome of a change that was not made.
+/// The text that marks a membership change as cancelled in the cluster's history.
 pub const CALLED_OFF: &str = "called off";
 
 /// The next step for a membership change that is under way.
@@ -29,7 +29,7 @@ pub enum TicketOutcome {
     Done(Option<NominateRecord>),
     /// The change is no longer possible or allowed.
     CallOff,
-    /// Ask etcd to make the change, for the first time or again.
+    /// The member list does not show the change yet, so send the request to etcd (possibly again).
     Order,
 }
 

@@ -1,6 +1,6 @@
-//! Explains the cluster's state, and why the controller makes no further change. The controller
-//! writes the explanation to the store. Other hosts cannot compute it, since only the controller
-//! knows how long a voter has been unreachable.
+//! Explains the cluster's state, and why the controller leaves the membership as it is. The
+//! controller writes the explanation to the store. Other hosts cannot compute it, since only the
+//! controller knows how long a voter has been unreachable.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,17 +10,19 @@ use crate::cluster::records::keys;
 use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
-/// The record at [`crate::cluster::records::keys::decision`]. The controller writes this record
-/// only while no membership change is due, and only if the content differs from its previous write.
+/// The controller's view of the cluster, and its reasons for leaving hosts in their present roles.
+///
+/// The record is stored at [`crate::cluster::records::keys::decision`]. The controller writes it
+/// only while no membership change is due, and only if the content differs from the previous write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The format version ([`crate::cluster::records::keys::VERSION`]).
     pub v: u32,
-    /// The host of the controller.
+    /// The host whose controller wrote this explanation.
     pub by: String,
-    /// The raft term in which the controller's etcd member is the leader.
+    /// The raft term in which this explanation was written.
     pub term: u64,
-    /// Seconds since 1970, for display only.
+    /// When this explanation was written, in seconds since 1970. Used only for display.
     pub at: u64,
     /// The situation that the controller saw.
     pub seen: DecisionInput,
@@ -33,7 +35,7 @@ pub struct Explanation {
 pub struct WaitingHost {
     /// The host.
     pub host: String,
-    /// The reason, for people.
+    /// Why the host has to wait, as human-readable text.
     pub reason: String,
 }
 
@@ -160,7 +162,8 @@ pub fn render(explanation: &Explanation) -> String {
     let held =
         explanation.held.iter().map(|one| format!("waiting    {}: {}", one.host, one.reason));
     lines.extend(held);
-    // Text from other hosts must not control the terminal or forge a line.
+    // The lines contain text from other hosts. Replace control characters, so that this text cannot
+    // send escape sequences to the terminal or add lines.
     let clean = |line: &String| line.replace(char::is_control, "\u{fffd}") + "\n";
     lines.iter().map(clean).collect()
 }

@@ -23,7 +23,7 @@ pub struct Plan {
     pub to: usize,
     /// The failure tolerance now.
     pub tolerance_from: usize,
-    /// The failure tolerance at the end.
+    /// How many voters can fail without loss of the quorum, once all steps of the plan are done.
     pub tolerance_to: usize,
 }
 
@@ -47,7 +47,8 @@ pub fn lets_go(seen: &DecisionInput, id: u64) -> bool {
     end.voters.iter().all(|one| one.id != id)
 }
 
-/// Applies decisions until there is nothing to do. Returns the plan and the final situation.
+/// Simulates the controller's decisions on a copy of `seen`, until no membership change is left to
+/// make. Returns the plan, and the state that the cluster would then have.
 fn follow(seen: &DecisionInput) -> (Plan, DecisionInput) {
     let mut now = DecisionInput { ticket: None, ..seen.clone() };
     let before = now.votes();

@@ -31,16 +31,16 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// than half of all revisions.
 const KEPT: i64 = 1_000;
 
-/// The space that a member uses.
+/// The disk space that one member's etcd database uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// The member's ID.
     pub id: u64,
-    /// The member answers and is a voter.
+    /// Whether the member is a voter rather than a learner.
     pub voter: bool,
     /// The size of the member's data on the disk.
     pub bytes: u64,
-    /// The part of that size that is in use, in bytes.
+    /// How many bytes of the member's database are in use. Defragmenting frees the rest.
     pub used: u64,
 }
 
@@ -62,7 +62,7 @@ impl Usage {
 pub struct SpaceUsage {
     /// The size limit of a member's data in bytes.
     pub quota: u64,
-    /// The members that answer.
+    /// The disk usage of each reachable member.
     pub members: Vec<Usage>,
     /// The id of the leader.
     pub leader: u64,
@@ -88,7 +88,7 @@ impl SpaceUsage {
 /// One step of a cleanup. All steps can be repeated without harm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Remove values that were overwritten before this revision.
+    /// Compact etcd's history up to this revision, which discards old values of keys.
     Compact(i64),
     /// Defragment this member's database, to free disk space.
     Defragment(u64),
@@ -108,15 +108,15 @@ pub struct SpacePlan {
     pub warning: Option<String>,
 }
 
-/// Facts that the controller remembers from one check to the next.
+/// What the controller remembers about its earlier disk space checks and cleanups.
 #[derive(Clone, Debug, Default)]
 pub struct SpaceHistory {
     looked: Option<Duration>,
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// A backup of the fields `cured` (the time of the last cleanup) and `drained`. The backup is
-    /// made before each cleanup, and restored if that cleanup fails.
+    /// The values that the fields `cured` and `drained` had before the latest cleanup was planned.
+    /// If that cleanup fails, [`SpaceHistory::failed`] restores them.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,

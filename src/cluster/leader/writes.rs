@@ -64,7 +64,8 @@ pub fn recover(cluster: &ClusterRecord, seen: i64) -> Txn {
     }
 }
 
-/// Replaces the desired size, if its record is still at revision `seen`.
+/// Sets the desired number of voters. The write succeeds only if the stored [`SizeRecord`] is still
+/// at revision `seen`.
 pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(keys::size(), seen)],
@@ -72,7 +73,8 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Claims a host name for this agent, and ends the host's planned absence.
+/// Claims a host name for this agent. The host is evidently running, so this also deletes any
+/// record that marks the host as away (for example, for a reboot).
 ///
 /// `seen` is the revision of an existing [`NameClaim`] to overwrite, or `None` if the name is free.
 /// The caller must first check that the existing claim comes from an earlier run of this agent. An
@@ -178,24 +180,24 @@ pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
     }
 }
 
-/// Additional writes at the end of a change.
+/// The optional updates that [`close`] adds to its transaction when a membership change ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Closing {
     /// The record that tells the added host to start etcd as a new member.
     pub order: Option<NominateRecord>,
-    /// The record of the new member's public key.
+    /// If the change added a member: the member's ID, and the record of its public key.
     pub noted: Option<(u64, MemberRecord)>,
     /// The waiting period for a host that failed to join.
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so delete the record of its failed attempts to join.
     pub absolved: bool,
-    /// The next membership change, if the same transaction should start one. Its record replaces
-    /// the record of the change that has just ended.
+    /// The next membership change, if [`close`] should start one in the same transaction. Its
+    /// record replaces the record of the change that has just ended.
     pub next: Option<ChangeRecord>,
 }
 
-/// Moves the membership change in progress to the history. The transaction fails unless the stored
-/// [`ChangeRecord`] is still at revision `seen`.
+/// Ends the current membership change, and records it in the history. The transaction fails unless
+/// the stored [`ChangeRecord`] is still at revision `seen`.
 pub fn close(ended: &HistoryRecord, seen: i64, closing: &Closing, fence: LeaderClaim) -> Txn {
     let host = &ended.change.host;
     let quarantine = PerHost::Quarantine.of(host);

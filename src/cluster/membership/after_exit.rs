@@ -5,13 +5,14 @@
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
 
-/// After this many identical failures in a row, the agent stops restarting etcd quickly.
+/// Once etcd has exited this many times in a row for the same reason, the agent gives up on quick
+/// restarts. It then waits much longer, or discards the member and joins again.
 pub const TRIES: u32 = 5;
 
 /// Why etcd has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// etcd's log gives this reason.
+    /// etcd reported the reason in its log.
     Logged(Class),
     /// etcd was killed by a signal that did not come from the agent.
     Signal,
@@ -19,7 +20,7 @@ pub enum Cause {
     Unknown,
 }
 
-/// The facts about an exit.
+/// What the agent knows after its etcd has exited. [`next`] selects the next step from these facts.
 #[derive(Clone, Copy, Debug)]
 pub struct EtcdExit {
     /// Why etcd exited.
@@ -29,11 +30,11 @@ pub struct EtcdExit {
     /// Whether the other voters have a quorum without this member. A quorum holds every committed
     /// write, so this member's data can then be discarded.
     pub others: bool,
-    /// How many times in a row etcd exited for this reason, including this time.
+    /// How many exits in a row had the same cause, including this exit.
     pub times: u32,
 }
 
-/// The next step after an exit.
+/// What the agent does after its etcd has exited by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterExit {
     /// Start etcd again after a pause.
@@ -48,7 +49,7 @@ pub enum AfterExit {
     Rest,
 }
 
-/// Selects the next step.
+/// Decides what the agent does after its etcd has exited by itself.
 pub fn next(end: EtcdExit) -> AfterExit {
     let (joins, last) = (end.phase == Phase::Joining, end.times >= TRIES);
     let member = matches!(end.phase, Phase::Member | Phase::Leaving);
@@ -62,8 +63,9 @@ pub fn next(end: EtcdExit) -> AfterExit {
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
-        // etcd contacted another member, and their member lists differ. The other member's list may
-        // be briefly outdated after a restart. So rejoin only after repeated failures.
+        // This host's etcd was started with a different member list than another member has. That
+        // other member may have just restarted and be briefly out of date. So rejoin only after
+        // repeated failures.
         Cause::Logged(Class::StaleList) if last => AfterExit::Rejoin("stale"),
         Cause::Logged(Class::Amnesia | Class::Disk) if member && end.others => AfterExit::GiveUp,
         // A single panic may be transient. After five panics in a row, assume that the data are

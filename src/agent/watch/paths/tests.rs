@@ -113,8 +113,8 @@ impl World {
         self.entry_of(path, Happened::Directory)
     }
 
-    /// Simulates moving a directory and its content out of sight. As in a real move, the kernel
-    /// keeps its watches on the directory.
+    /// Simulates moving a directory and its content to a place that is not watched. As in a real
+    /// move, the kernel keeps its watches on the directory.
     fn take(&mut self, path: &str) -> BTreeSet<u64> {
         self.dirs.retain(|dir, _| !dir.starts_with(path));
         self.entry_of(path, Happened::Directory)
@@ -405,7 +405,7 @@ proptest! {
                 }
                 1 if there => world.take(name),
                 2 | 3 if !there && world.dirs.contains_key(Path::new(name).parent().unwrap()) => {
-                    // Sometimes the new directory already contains another one.
+                    // In step 3, give the new directory a subdirectory before the event arrives.
                     if step == 3 {
                         world.inodes += 1;
                         world.dirs.insert(format!("{name}/deep").into(), world.inodes);

@@ -21,7 +21,7 @@ use crate::cluster::topology::{Member, Topology};
 const WITH_AGENT: u32 = 10;
 /// How many probes in a row a voter must fail before it can count as dead.
 const MISSES: u32 = 3;
-/// How long a learner may take to answer before it counts as failed.
+/// A learner counts as failed if its etcd has not answered probes for this long.
 const READY: Duration = Duration::from_secs(30);
 /// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
@@ -31,8 +31,8 @@ const PROGRESS: Duration = Duration::from_secs(60);
 /// failed leader, and cannot know how long the learner has been ready. Waiting would delay every
 /// such failover.
 const STABLE: Duration = Duration::from_secs(10);
-/// How long to wait before removing a manually added voter. The wait gives the operator time to
-/// start the voter.
+/// The controller removes voters that were added manually, but only after this delay. The delay
+/// gives the operator time to start the voter.
 const STRANGER: Duration = Duration::from_secs(60);
 
 /// This host's settings for membership decisions.
@@ -46,7 +46,8 @@ pub struct Settings {
     pub strict: bool,
 }
 
-/// The times of all observations, by this host's monotonic clock.
+/// The controller's timers. They measure, for example, how long a voter has been unreachable or a
+/// learner has been ready. All times come from this host's monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Clocks {
     settings: Settings,
@@ -61,7 +62,7 @@ pub struct Clocks {
     /// The log position of each learner, and when the position last changed.
     progress: HashMap<u64, (u64, Duration)>,
     unknown: HashMap<u64, Duration>,
-    /// When each record was first seen, by its revision.
+    /// Maps the revision of a record in the store to the time when the controller first saw it.
     records: HashMap<i64, Duration>,
 }
 
@@ -279,9 +280,10 @@ fn is_older(seen: &Topology, host: &str) -> bool {
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host has lost the state directory with which this member was started. Each state
-/// directory has a random instance ID, and the member's name ends in the first 8 characters of that
-/// ID. So an agent that reports another ID has a new directory.
+/// Whether the host now has a different state directory than when it started this etcd member.
+///
+/// Each state directory has a random instance ID. The member's name ends in the first 8 characters
+/// of the original ID. So if the host's agent reports another ID, the directory was replaced.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));

@@ -29,8 +29,8 @@ pub struct Voter {
     /// The voter answers with the expected cluster ID and member ID. It also agrees with this host
     /// on the leader and the term, and does not lag far behind.
     pub up: bool,
-    /// The voter has been unreachable for longer than `--dead-after`. If only its etcd is down and
-    /// its agent still runs, ten times `--dead-after` must pass. A dead voter is never `up`.
+    /// Whether the voter has been unreachable for too long. The limit is `--dead-after`, or ten
+    /// times as long if the voter's agent still runs. A dead voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave, or has to leave because of a label or lost data.
     pub leaving: bool,
@@ -127,27 +127,27 @@ pub struct SpareHost {
 pub enum UnusableReason {
     /// The spare failed to join, and has to wait before its next attempt.
     Quarantined {
-        /// How many times the spare failed.
+        /// How many times the spare has failed to join.
         fails: u32,
-        /// The reason of the last failure.
+        /// Why the spare's last attempt to join failed.
         why: String,
     },
     /// The spare's agent has asked the controller to wait before adding this host to the cluster.
     Resting,
     /// The spare is leaving.
     Leaving,
-    /// The spare's etcd cannot join the cluster.
+    /// The spare's etcd version is incompatible with the cluster.
     Version {
         /// The version of the spare's etcd.
         has: Version,
-        /// The oldest version among the members.
+        /// The oldest etcd version that any member runs.
         oldest: Version,
     },
     /// An operator has excluded the spare.
     Excluded(Excluded),
     /// A member already uses one of the spare's peer URLs.
     Address {
-        /// The host of this member.
+        /// The host whose member already uses the peer URL.
         host: String,
     },
 }
@@ -156,7 +156,7 @@ pub enum UnusableReason {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecisionInput {
-    /// The desired size.
+    /// How many voters the cluster should have.
     pub desired: u16,
     /// The minimum number of voters that must remain after a change; at least 1.
     pub floor: u16,
@@ -178,12 +178,12 @@ pub struct DecisionInput {
     pub ticket: Option<(ChangeKind, String)>,
 }
 
-/// One change of membership.
+/// One step that the controller can take to change etcd's members or leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Add a spare as a learner.
     AddLearner {
-        /// The host of this member.
+        /// The host name of the spare to add.
         host: String,
     },
     /// Make a learner a voter.
@@ -200,12 +200,13 @@ pub enum Action {
     },
     /// Move the leadership to another voter.
     MoveLeader {
-        /// The member's ID.
+        /// The member ID of the voter that should become the leader.
         to: u64,
     },
 }
 
-/// The next change, and the reasons why hosts wait.
+/// The controller's decision: which membership change to make next, and why other hosts keep their
+/// present roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     /// The next change, if any.

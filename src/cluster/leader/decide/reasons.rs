@@ -34,9 +34,9 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
 /// The maximum number of host names in one line. Further hosts appear only as a count.
 const NAMED: usize = 3;
 
-/// Groups the hosts by reason, and returns one line per group. This keeps the output short in a
-/// large cluster, where most hosts share one reason. The lines are in the order in which the
-/// reasons first occur.
+/// Summarises why hosts keep their present roles, with one line for each reason. This keeps the
+/// output short in a large cluster, where most hosts share one reason. The lines are in the order
+/// in which the reasons first occur.
 pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();

@@ -15,7 +15,8 @@ const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// A label in the name of an archive. It marks the data of a failed attempt to create a cluster.
+/// If creating a cluster fails, the agent moves etcd's data to `archive/`. This word becomes part
+/// of the name of the archived directory.
 const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.
@@ -78,8 +79,8 @@ impl Membership {
     /// - The controller has cancelled the join.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
-            // It is safe to create the cluster again. No host can have joined, since the cluster's
-            // records are not written yet.
+            // This etcd was creating a new cluster, and it is safe to start over. No host can have
+            // joined, since the cluster's records are not written yet.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
             // An existing member keeps its data and only restarts etcd. An unexpected cluster ID or
@@ -141,7 +142,8 @@ impl Membership {
             Stage::Starting { .. } => all.extend(self.kill(Then::Removed)),
             Stage::Ending(_) => self.stage = Stage::Ending(Then::Removed),
             Stage::Readdressing { .. } | Stage::Pausing { .. } => all.extend(self.archive(REMOVED)),
-            // Ignore the event for now: the next check reports the removal again.
+            // In other stages, ignore the removal for now. The next check of the member list
+            // reports it again.
             _ => return Vec::new(),
         }
         all

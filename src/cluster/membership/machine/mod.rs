@@ -28,8 +28,8 @@ pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
 /// The pause after a failed write to the state directory. It gives an operator time for a repair.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The delay before etcd restarts after a failure that needs an operator. The first value is the
-/// initial delay. The second says how many times the delay can double.
+/// Some etcd failures need an operator. After such a failure, the agent waits a long time before it
+/// restarts etcd. The two values are the initial delay, and how many times the delay can double.
 ///
 /// A restart can succeed if disk space was freed or the other members have regained a quorum. The
 /// delay grows because the controller replaces a member only after a long, unbroken outage. With
@@ -45,7 +45,7 @@ pub(super) const REMOVED: &str = "removed";
 pub(super) const FAILED: &str = "failed";
 pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
 
-/// Texts for the status.
+/// This constant and the next two are messages that `quorate status` shows.
 const LATE: &str = "this host's etcd did not find a leader in time";
 const TAKEN_BACK: &str = "the controller cancelled the join";
 const STAYS_OUT: &str = "this member was removed from the cluster and does not rejoin \
@@ -68,23 +68,23 @@ pub(super) enum Stage {
         until: Duration,
     },
     Spawning,
-    /// etcd runs but has not yet reported a leader and the expected IDs.
+    /// etcd runs, but has not yet reported a leader and the expected cluster ID and member ID.
     Starting {
         since: Duration,
-        /// When the state machine last checked for a missing leader.
+        /// The time at which the state machine last checked whether etcd still has no leader.
         judged: Duration,
     },
     Accepting {
         votes: bool,
     },
     Serving {
-        /// When etcd last knew a leader.
+        /// The last time at which etcd reported that it has a leader.
         led: Duration,
         votes: bool,
         /// The member list has this host's current URLs.
         listed: bool,
     },
-    /// etcd was killed. The value says what to do once etcd has exited.
+    /// The agent is killing etcd. The value says what to do once etcd has exited.
     Ending(Then),
     /// The state machine waits before it starts etcd again.
     Pausing {
@@ -105,11 +105,11 @@ pub(super) enum Then {
     Later,
     CreateAgain,
     GiveUp,
-    /// The member was removed from the cluster.
+    /// Archive etcd's data, because the member was removed from the cluster.
     Removed,
 }
 
-/// The membership of a host.
+/// The state machine that makes this host a member of the etcd cluster and keeps its etcd running.
 #[derive(Clone, Debug)]
 pub struct Membership {
     stage: Stage,
@@ -117,15 +117,18 @@ pub struct Membership {
     serves: bool,
     /// The host does not join again after its member was removed.
     no_rejoin: bool,
-    /// The phase that is stored in the state directory.
+    /// The phase of this host's membership, such as joining or leaving, as saved in the state
+    /// directory.
     phase: Phase,
     member: Option<u64>,
     /// The running command whose result is still pending.
     in_hand: Option<Command>,
-    /// When to repeat the pending command after a failed write to the state directory.
+    /// The time at which to repeat the command in `in_hand`. Set after a write to the state
+    /// directory has failed.
     retry: Option<Duration>,
-    /// The sequence number of the last nomination that this host acted on. If the resulting join
-    /// fails, the host does not act on the same nomination again.
+    /// The sequence number of the last nomination (the controller's request to start etcd) that
+    /// this host acted on. If the join fails, this number keeps the host from using the nomination
+    /// again.
     failed: Option<i64>,
     /// How many times in a row the host had to discard its etcd member and start over.
     fails: u32,
@@ -176,8 +179,9 @@ impl Membership {
         }
     }
 
-    /// Whether the I/O layer has to watch this host's nomination record. If so, the layer reports
-    /// the current record and each later change.
+    /// Whether the state machine needs to know this host's nomination: the record with which the
+    /// controller asks the host to start etcd. If so, the caller must report the current record and
+    /// each later change as [`Event::Order`].
     pub fn awaits_order(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
@@ -258,9 +262,9 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // Among otherwise equal spares, the controller picks the oldest offer. After a
-                // failed join, this host's offer gets the current time, so that other spares are
-                // tried first.
+                // Each spare writes an offer to run etcd, and the controller uses the age of the
+                // offers as a tie-breaker: the oldest wins. After a failed join, date this host's
+                // offer to the current time, so that other spares are tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),
@@ -341,7 +345,7 @@ impl Membership {
         }
     }
 
-    /// Handles the end of a time limit.
+    /// Handles [`Event::Time`] once the deadline from [`Membership::until`] has passed.
     fn time(&mut self, now: Duration) -> Vec<Command> {
         if self.retry.take().is_some() {
             return self.in_hand.into_iter().collect();

@@ -59,7 +59,8 @@ const KINDS: [Host; 15] = [
     learner(true, true, true),
     learner(false, false, true),
 ];
-/// The index of the first learner state in `KINDS`.
+/// The array [`KINDS`] lists the possible states of a host. From this index on, all of them are
+/// states of a learner.
 const LEARNERS: usize = 10;
 
 /// The settings of the cluster.
@@ -329,7 +330,7 @@ pub(super) fn leaders(hosts: &[Host]) -> Vec<usize> {
     (0..hosts.len()).filter(|n| up(&hosts[*n])).collect()
 }
 
-/// Visits all possible clusters of `size` hosts that have at most one learner.
+/// Visits every possible cluster that has `size` hosts and at most one learner.
 ///
 /// The order of the hosts does not matter: `[voter, spare]` is the same cluster as
 /// `[spare, voter]`. So the function generates only lists that are sorted in the order of `KINDS`.
@@ -494,7 +495,7 @@ fn common_clusters_get_the_designed_action() {
     assert_eq!(first(&[up(), ready], wants(5)), None);
     let even = Policy { allow_even: true, ..wants(5) };
     assert_eq!(first(&[up(), ready], even), Some(Action::Promote { id: 2 }));
-    // At the desired size, the other hosts stay spares.
+    // Once the cluster has the desired number of voters, no spare is added.
     assert_eq!(first(&[up(), up(), up(), Host::Spare, Host::Spare], wants(3)), None);
     // The only voter is not removed, since it has the only copy of the data. A leaving leader first
     // hands over the leadership.

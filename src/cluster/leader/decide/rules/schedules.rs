@@ -13,7 +13,7 @@ use super::model::{
 use super::next;
 use crate::cluster::records::keys::ChangeKind;
 
-/// How many events happen in one history.
+/// How many random steps the test simulates for each seed.
 const STEPS: u64 = 40;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every platform.
@@ -79,8 +79,8 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
         }
         Host::Spare => Host::Barred,
-        // An operator manually adds a voter that is down. The cluster may then need one more vote
-        // for a quorum. So simulate this only if the cluster has a vote to spare.
+        // Simulate an operator who manually adds a voter that is down. The cluster may then need
+        // one more vote for a quorum. So do this only if the cluster has a vote to spare.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
@@ -88,7 +88,8 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
     };
 }
 
-/// Elects a voter that answers. If no voter answers, `Model::observe` reports no leader.
+/// Picks a random running voter as the leader, unless the present leader still runs. If all voters
+/// are down, `Model::observe` reports no leader.
 fn elect(model: &mut Model, dice: &mut Dice) {
     let able = leaders(&model.hosts);
     if !able.contains(&model.leader) && !able.is_empty() {
@@ -126,7 +127,8 @@ fn turn(model: &mut Model, dice: &mut Dice) {
                 && !before.learners.iter().any(|l| l.id == member)
         }
     };
-    // If a host has changed meanwhile, etcd or the controller rejects the change.
+    // The membership change may have become impossible since it began, for example because the
+    // learner is no longer ready. etcd or the controller then rejects the change.
     let fits = match &action {
         Action::AddLearner { host } => {
             let strict = model.policy.strict && before.up() < before.voters.len();
