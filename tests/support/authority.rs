@@ -24,8 +24,8 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), file, folder }
     }
 
-    /// Issues a certificate for these names, together with its key. The certificate is valid until
-    /// the year `until`.
+    /// Issues a certificate for `names` that expires at the start of the year `until`. Returns the
+    /// paths of the certificate and of its private key.
     pub(crate) fn issue(&self, stem: &str, names: &[&str], until: i32) -> (PathBuf, PathBuf) {
         let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("names");

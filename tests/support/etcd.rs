@@ -1,4 +1,4 @@
-//! The path of the etcd program, and free ports.
+//! Helps tests start etcd: finds the etcd program and reserves free ports.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -30,8 +30,8 @@ const BLOCK: u16 = 100;
 struct Block {
     next: u16,
     end: u16,
-    /// The lock file of the block, held while this program runs. Without the lock, another test
-    /// program could take a port after this program has found it free.
+    /// The lock file that reserves this block of ports while this test program runs. Without the
+    /// lock, another test program could take a port that this program has just found free.
     _ours: File,
 }
 

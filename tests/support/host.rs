@@ -68,7 +68,7 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(name: &str) -> Host {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        // With certificates, the agent also listens on the port after the peer port.
+        // Reserve extra ports: with certificates, the agent also listens on port `peer + 1`.
         let client = ports(4);
         Host { name: name.into(), client, peer: client + 1, folder }
     }
@@ -292,7 +292,7 @@ impl Trace {
     }
 }
 
-/// The processes that run etcd on the data in a state folder.
+/// The IDs of the etcd processes that keep their data in the state directory `state`.
 pub(crate) fn etcds(state: &Path) -> Vec<i32> {
     let folder = state.parent().expect("a folder").canonicalize().expect("the folder is there");
     let wanted = format!("--data-dir={}/state/etcd", folder.display());

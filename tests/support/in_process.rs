@@ -1,4 +1,5 @@
-//! Hosts on loopback. Their agents run inside the test process, and etcd runs in child processes.
+//! Test hosts that talk over the loopback interface. Their agents run inside the test process, and
+//! etcd runs in child processes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -27,7 +27,7 @@ pub(crate) use self::program::PROGRAM;
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// The polling interval for expensive conditions, which start a program for each check.
+/// Time between two checks of a condition if each check is expensive because it starts a program.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns a value. Panics with `what` after `seconds`.
@@ -36,7 +36,8 @@ pub(crate) fn wait_for<T>(seconds: u64, what: &str, condition: impl FnMut() -> O
     found.unwrap_or_else(|| panic!("not within {seconds} s: {what}"))
 }
 
-/// Like [`wait_for`], but checks less often and creates the message only after a timeout.
+/// Waits until `condition` returns a value, and polls less often than [`wait_for`]. After
+/// `seconds`, calls `what` to build a message and panics with that message.
 pub(crate) fn wait_with<T>(
     seconds: u64,
     what: impl Fn() -> String,
@@ -105,7 +106,7 @@ impl Site {
     /// Writes a file; `DIR` in the text becomes the folder's path.
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
-        // Rename, as editors do: a reader never sees a partial file.
+        // Write a temporary file and rename it, so that a reader never sees a partial file.
         let draft = self.path(&format!(".{name}.new"));
         std::fs::write(&draft, self.fill(text)).expect("a file");
         std::fs::rename(&draft, &path).expect("a rename");
@@ -218,7 +219,7 @@ impl Agent {
         serde_json::from_slice(&output.stdout).ok()
     }
 
-    /// The status, once the agent answers.
+    /// Waits until the agent answers, and returns its status.
     pub(crate) fn status(&self) -> Value {
         let what = || format!("the agent answers; its log:\n{}", self.log());
         wait_with(10, what, || self.try_status())

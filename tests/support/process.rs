@@ -46,7 +46,8 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Ignore errors, because a panic during a failed test would abort all tests.
+        // Do not panic on errors. A failed test may already be unwinding, and a second panic would
+        // abort all tests.
         drop(self.0.kill());
         drop(self.0.wait());
     }

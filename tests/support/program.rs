@@ -5,8 +5,9 @@ use std::fmt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// The program under test: `QUORATE_AGENT`, or the one that cargo built with the tests. `cargo
-/// xtask test` sets the variable to an optimised build, which makes the tests much faster.
+/// The program under test. Its path comes from the environment variable `QUORATE_AGENT`, and
+/// defaults to the binary that cargo built with the tests. `cargo xtask test` sets the variable to
+/// an optimised build, which makes the tests much faster.
 pub(crate) const PROGRAM: Program = Program;
 
 /// The path of the program under test. The path is known only at run time, so this unit struct

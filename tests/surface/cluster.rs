@@ -1,4 +1,5 @@
-//! Exports between agents on this machine. The first agent runs a real etcd.
+//! Tests that agents on this machine can export resources to each other. The first agent runs a
+//! real etcd.
 //!
 //! Needs the etcd program, like `tests/etcd.rs`.
 

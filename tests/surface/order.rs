@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// How long a typical command sleeps, in milliseconds. This time stands in for the ten seconds that
-/// the commands sleep in mgmt's examples.
+/// How long most commands in the test graphs sleep, in milliseconds. The graphs come from mgmt's
+/// examples, where these commands sleep for ten seconds, hence the name.
 const TEN: u32 = 500;
 
 /// How many seconds longer than its critical path a graph may run on a busy machine.
 /// `cargo xtask bench timing` measures the real overhead.
 const EXCESS_MAX: u64 = 5;
 
-/// Commands that record their start and end.
+/// A test graph of shell commands that sleep. Each command writes its start time to the file
+/// `NAME.start` and its end time to `NAME.end`.
 pub(crate) struct Steps<'a> {
     /// The name of each command, and its sleep time in milliseconds.
     pub(crate) steps: &'a [(&'a str, u32)],

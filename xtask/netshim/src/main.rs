@@ -7,8 +7,8 @@
 //! When the program ends for any reason, packets pass without delay. The program prints `ready`
 //! once it is active.
 
-// This variable holds the path of the checkout (see `.cargo/config.toml`). Because the code depends
-// on the variable, cargo rebuilds the program if the checkout moves.
+// The environment variable `QUORATE_CHECKOUT` holds the path of the checkout (see
+// `.cargo/config.toml`). Reading it here makes cargo rebuild the program if the checkout moves.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 mod delay_queue;

@@ -3,18 +3,20 @@
 //! Numbers and layouts come from the kernel headers `nfnetlink_queue.h`, `nf_tables.h`,
 //! `nf_tables_compat.h` and `xt_NFQUEUE.h`. The kernel keeps this interface stable.
 
-/// The number of the queue. Each network namespace has its own queues.
+/// The ID of the netfilter queue in which the delayed packets wait. Each network namespace has its
+/// own queues.
 const QUEUE: u16 = 50;
 /// The maximum length of the queue. `cluster delay` uses the same limit with `netem`.
 const MAX_QUEUE_LENGTH: u32 = 10_000;
 
 /// `NLM_F_REQUEST`.
 const REQUEST: u16 = 1;
-/// `NLM_F_ACK`: request an answer after a success, too.
+/// `NLM_F_ACK`: asks the kernel to confirm a success. By default, it reports only errors.
 const ANSWER: u16 = 4;
 /// `NLM_F_CREATE` and `NLM_F_APPEND`.
 const ADD: u16 = 0xc00;
-/// `NLMSG_ERROR`, the kernel's answer to a request. The error code 0 means success.
+/// `NLMSG_ERROR`: the message type with which the kernel reports both failure and success. The
+/// error code 0 means success.
 const ANSWERED: u16 = 2;
 /// `RTM_DELLINK`.
 const DEVICE_GONE: u16 = 17;
@@ -64,21 +66,21 @@ fn nested_attribute(kind: u16, parts: &[Vec<u8>]) -> Vec<u8> {
     attribute(kind | NESTED, &parts.concat())
 }
 
-/// Encodes a request to bind the queue. The queue is bound to the socket that sends this request.
-/// The kernel then sends only packet IDs, not the packets' contents. If the queue is full, packets
-/// pass without delay instead of being lost.
+/// Encodes a request that makes the sending socket the reader of the netfilter queue [`QUEUE`]. The
+/// kernel then sends the ID of each queued packet to that socket, but not the packet's contents. If
+/// the queue is full, packets pass without delay instead of being lost.
 pub(crate) fn bind() -> Vec<u8> {
     // The flags are NFQA_CFG_F_FAIL_OPEN and NFQA_CFG_F_GSO. The second flag keeps large packets in
     // one piece.
     let flags = 5_u32.to_be_bytes();
     let parts = [
-        // NFQA_CFG_CMD: NFQNL_CFG_CMD_BIND.
+        // NFQA_CFG_CMD: bind this socket to the queue (NFQNL_CFG_CMD_BIND = 1).
         attribute(1, &[1, 0, 0, 0]),
         // NFQA_CFG_PARAMS: copy 0 bytes of each packet, in mode NFQNL_COPY_META.
         attribute(2, &[0, 0, 0, 0, 1]),
         // NFQA_CFG_QUEUE_MAXLEN.
         attribute(3, &MAX_QUEUE_LENGTH.to_be_bytes()),
-        // NFQA_CFG_MASK and NFQA_CFG_FLAGS.
+        // NFQA_CFG_MASK selects the flags to change, and NFQA_CFG_FLAGS turns them on.
         attribute(4, &flags),
         attribute(5, &flags),
     ];
@@ -89,7 +91,8 @@ pub(crate) fn bind() -> Vec<u8> {
 /// the packets pass. The rule uses the older `NFQUEUE` target, which more kernels support than the
 /// `queue` expression of nftables.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
-    // The queue number, the number of queues (1) and NFQ_FLAG_BYPASS, padded to eight bytes.
+    // The first queue to use, how many queues to use (1), and NFQ_FLAG_BYPASS. The final 0 pads the
+    // data to eight bytes.
     let about = [QUEUE, 1, 1, 0].map(u16::to_ne_bytes).concat();
     let target =
         [text_attribute(1, "NFQUEUE"), attribute(2, &3_u32.to_be_bytes()), attribute(3, &about)];
@@ -105,7 +108,7 @@ pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
     .concat()
 }
 
-/// Encodes the request that releases a packet.
+/// Encodes the request that lets a queued packet continue to its destination.
 pub(crate) fn accept(packet: u32) -> Vec<u8> {
     let verdict = [1_u32.to_be_bytes(), packet.to_be_bytes()].concat();
     message(PACKET | 1, 0, 0, QUEUE, &[attribute(2, &verdict)])

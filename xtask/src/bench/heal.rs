@@ -18,9 +18,9 @@ const CONTENT: &str = "kept by quorate\n";
 const DAMAGE: &str = "edited by hand\n";
 /// The goal for the agent's median repair time.
 const MEDIAN_MAX: Duration = Duration::from_millis(20);
-/// Time limit for the repair of the file.
+/// How long the benchmark waits for a damaged file to be repaired.
 const LOST: Duration = Duration::from_secs(5);
-/// How long the agent may take to write its file.
+/// How long the agent may take to start and to create the file that the benchmark later damages.
 const START: Duration = Duration::from_secs(20);
 
 /// Measures the baseline and the agent; exits with 1 if the agent did not repair a file.
@@ -112,7 +112,7 @@ fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     })
 }
 
-/// Measures a normal agent that manages one file.
+/// Starts an agent that manages one file, and measures how soon it repairs damage to that file.
 fn measure_agent(program: &Path, folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     let managed = folder.join("managed");
     fs::create_dir(&managed).context("cannot make a folder")?;

@@ -55,7 +55,7 @@ struct Row {
 
 /// The default number of rounds.
 const ROUNDS: u32 = 100;
-/// The default number of rounds for `cluster`, where each round takes seconds.
+/// The default number of rounds for `cargo xtask bench cluster`, where each round takes seconds.
 const CLUSTER_ROUNDS: u32 = 20;
 
 const ROWS: [Row; 5] = [
@@ -110,7 +110,7 @@ fn etcd() -> anyhow::Result<PathBuf> {
 /// name, whether the measurement runs by default, and the function to call.
 type Rows<T> = [(&'static str, bool, T)];
 
-/// Selects the rows in `named`, or the default rows if `named` is empty.
+/// Selects the measurements whose names are in `named`, or the default ones if `named` is empty.
 fn chosen<T: Copy>(rows: &Rows<T>, named: &[String]) -> anyhow::Result<Vec<(&'static str, T)>> {
     if let Some(unknown) = named.iter().find(|row| rows.iter().all(|(one, ..)| one != row)) {
         let known: Vec<&str> = rows.iter().map(|(name, ..)| *name).collect();

@@ -22,14 +22,14 @@ pub(super) struct Row {
     pub(super) ours: f64,
     /// The results of the tools that quorate is compared with, as pairs of name and value.
     pub(super) peers: Vec<(&'static str, f64)>,
-    /// The best result that is possible on this machine.
+    /// The baseline: the result of a minimal program that does the same work on this machine.
     pub(super) limit: Option<f64>,
-    /// Processor time, memory and other details of the agent.
+    /// Further measurements of the agent as text, such as processor time and memory.
     pub(super) also: String,
 }
 
-/// The goal of a row. `most` is the maximum value on the reference machine. `ratio` is the maximum
-/// ratio of the value to the baseline.
+/// The performance target for one measurement. `most` is the highest acceptable result on the
+/// reference machine. `ratio` is the highest acceptable ratio of the result to the baseline.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Goal {
     name: &'static str,
@@ -37,7 +37,9 @@ struct Goal {
     ratio: Option<f64>,
 }
 
-/// Scenario, size and goal. `docs/performance.md` explains the scenarios and names the machine.
+/// The performance targets. Each entry has a scenario, a workload size (number of resources) and
+/// the target for both. `docs/performance.md` explains the scenarios and names the reference
+/// machine.
 const GOALS: [(&str, usize, Goal); 31] = [
     ("S1 apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("S1 apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
@@ -72,7 +74,7 @@ const GOALS: [(&str, usize, Goal); 31] = [
     ("G14 idle", ANY, goal("G3", 0.0, None)),
 ];
 
-/// A wildcard for the size in [`GOALS`]. Such a goal applies to workloads of every size.
+/// Stands for "any number of resources" in an entry of [`GOALS`].
 const ANY: usize = 0;
 
 const fn goal(name: &'static str, most: f64, ratio: Option<f64>) -> Goal {

@@ -11,22 +11,24 @@ use anyhow::{Context, bail};
 
 use super::table::Spread;
 
-/// How long a typical step sleeps. The constant is named after the original examples, whose steps
-/// sleep for ten seconds.
+/// How long most commands in the benchmark's graphs sleep. The graphs come from mgmt's examples,
+/// where these commands sleep for ten seconds, hence the name.
 const TEN: Duration = Duration::from_millis(500);
 /// The goal for the overhead, which is the run time of a graph minus its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
 /// The maximum number of rounds. It is low, because each run of a graph takes seconds.
 const ROUNDS_MAX: u32 = 5;
 
-/// A graph of steps. Each step sleeps for a multiple of [`TEN`].
+/// A graph whose run time is measured. Each step is a command that sleeps for a multiple of the
+/// duration [`TEN`].
 struct Timing {
     name: &'static str,
     steps: &'static [(&'static str, f64)],
     edges: &'static [(&'static str, &'static str)],
     /// Whether a semaphore lets only one step run at a time.
     lock: bool,
-    /// The length of the critical path, in multiples of [`TEN`].
+    /// The total sleep time along the graph's critical path. The unit is [`TEN`], so 3.0 means 1.5
+    /// s.
     path: f64,
 }
 
@@ -77,7 +79,7 @@ const ALL: [Timing; 5] = [
     },
 ];
 
-/// Measures each graph.
+/// Runs each graph in [`ALL`], and prints how much longer it took than its critical path.
 pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
     println!("{:10} {:>7}    excess: min   median      p95      max  ms", "", "path ms");
     let mut worst = Duration::ZERO;

@@ -155,7 +155,7 @@ fn check(out: &Path) -> anyhow::Result<Vec<String>> {
     let files = files(out)?;
     let mut pages = BTreeMap::new();
     for name in &files {
-        // Skip `404.html`. Its links are absolute, because it is served for any path of the site.
+        // Skip `404.html`. A server shows it for any unknown URL, so its links are absolute.
         let kinds = [".html", ".css"];
         if kinds.iter().any(|kind| name.ends_with(kind)) && name != "404.html" {
             pages.insert(name.clone(), fs::read_to_string(out.join(name))?);
@@ -269,7 +269,8 @@ mod with_mdbook {
     use mdbook_preprocessor::errors::Result;
     use mdbook_preprocessor::{Preprocessor, PreprocessorContext};
 
-    /// Pages by path.
+    /// An mdBook preprocessor that replaces each page's text with a version that includes the
+    /// recorded output. The field `texts` maps each page's source path to that version.
     pub(super) struct Recorded {
         pub(super) texts: BTreeMap<String, String>,
     }

@@ -28,10 +28,10 @@ pub(crate) struct Library {
     work: PathBuf,
 }
 
-/// The files shown in chapters, keyed by their path from the root.
+/// The files shown in chapters, keyed by their path relative to [`Library::root`].
 pub(crate) type Files = BTreeMap<String, FileRecord>;
 
-/// A chapter with the page that shows it.
+/// A page of the book: its path and its parsed text.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     /// The path of the page, relative to the book's `src`. For an example, the path of its README,
@@ -189,7 +189,7 @@ impl Library {
         Ok(names)
     }
 
-    /// One example as a page.
+    /// Loads `examples/NAME/README.md` as a page of the book.
     pub(crate) fn example(&self, name: &str) -> anyhow::Result<Page> {
         let path = format!("examples/{name}/README.md");
         match self.load(&path) {
@@ -231,7 +231,8 @@ impl Library {
         self.root.join(self.inside("redactions.toml")).is_file()
     }
 
-    /// The record of a chapter. Empty if there is none.
+    /// Reads the recorded output of a chapter. The result is empty if nothing has been recorded
+    /// yet.
     pub(crate) fn record(&self, chapter: &str) -> anyhow::Result<ChapterRecord> {
         let path = self.record_path(chapter);
         match self.read(&path) {
@@ -253,7 +254,7 @@ impl Library {
             .collect()
     }
 
-    /// The names of all records, in order.
+    /// The names of all chapters that have a file with recorded output, sorted alphabetically.
     pub(crate) fn recorded(&self) -> Vec<String> {
         let entries = fs::read_dir(self.root.join(self.inside("verified")));
         let name = |entry: io::Result<fs::DirEntry>| {

@@ -30,7 +30,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// A mistake without a suggestion.
+    /// Creates a problem that has only a location and a message, and no hint on how to fix it.
     pub(crate) fn new(at: At, message: impl Into<String>) -> Problem {
         Problem { at, message: message.into(), hint: None }
     }

@@ -16,8 +16,8 @@ pub(super) struct Progress {
     thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
-/// A build step to show. `total` is the number of items that it processes, or 0 if it does not
-/// count items.
+/// A build step whose progress is printed. `total` is the number of items that the step processes,
+/// or 0 if it does not count items.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     what: &'static str,

@@ -20,7 +20,7 @@ use crate::project::{FIND_AGENT, VERSION};
 /// The name of the file that holds the [`Stamp`]. The file is written to the folder for generated
 /// files, and copied next to the built pages.
 pub(crate) const FILE: &str = "provenance.json";
-/// Time limit for asking for a version.
+/// How long a node may take to report the version and the checksum of one of its programs.
 const ASK: Duration = Duration::from_secs(10);
 
 /// The provenance stamp: when, where and with which programs the whole book was verified.
@@ -28,13 +28,13 @@ const ASK: Duration = Duration::from_secs(10);
 pub(crate) struct Stamp {
     /// The commit that was checked out.
     pub(crate) commit: String,
-    /// Whether files differed from the commit.
+    /// Whether the checkout had uncommitted changes.
     pub(crate) dirty: bool,
     /// When the run began, in UTC.
     pub(crate) started: String,
     /// When the run ended, in UTC.
     pub(crate) ended: String,
-    /// One digest over the recorded output of all chapters, taken when the run began.
+    /// One digest over the stored output of all chapters, as it was when the verification began.
     pub(crate) records: String,
     /// Versions of the agent, etcd, busybox, the kernel and the container engine.
     pub(crate) versions: BTreeMap<String, String>,
@@ -47,10 +47,10 @@ pub(crate) struct Stamp {
     /// The faults that the machine was able to inject, each with its injection method.
     #[serde(default)]
     pub(crate) faults: Vec<String>,
-    /// Seconds per chapter.
+    /// How long each chapter took to run, in seconds.
     #[serde(default)]
     pub(crate) chapters: BTreeMap<String, f64>,
-    /// Seconds per block.
+    /// How long each code block took to run, in seconds. The key is the block's label.
     pub(crate) elapsed: BTreeMap<String, f64>,
     /// Blocks that are shown but not run, with the reason.
     pub(crate) not_run: BTreeMap<String, String>,
@@ -65,7 +65,7 @@ const PROGRAMS: [(&str, &str, &str); 3] = [
     ("busybox", "/proc/self/exe", "busybox | head -n 1"),
 ];
 
-/// The first word that looks like a version number, without a leading `v`.
+/// Finds the first word that looks like a version number. Strips a leading `v` from the result.
 fn version_in(lines: &[String]) -> Option<String> {
     let mut words = lines.first()?.split_whitespace().map(|word| word.trim_start_matches('v'));
     words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).map(str::to_owned)
@@ -181,7 +181,8 @@ pub(crate) fn changed(library: &Library, path: &str) -> Option<bool> {
     git(library, &["status", "--porcelain", "--", path]).map(|text| !text.is_empty())
 }
 
-/// Whether files may differ from the commit. Also true if `git status` fails in a checkout.
+/// Whether the book's checkout has uncommitted changes. If `git status` fails in a checkout,
+/// assumes that there are changes.
 pub(crate) fn dirty(library: &Library) -> bool {
     changed(library, ".").unwrap_or_else(|| library.commit().is_some())
 }

@@ -22,9 +22,9 @@ const AGENTS: [usize; 2] = [3, 100];
 /// The number of files in a timed deploy, and the size of each file in bytes. Each deploy makes
 /// every file one byte longer.
 const SMALL: (usize, usize) = (10, 1_000);
-/// The number and size of the files in the memory measurement.
+/// The number of files per deploy and their size in bytes, when [`memory`] measures memory use.
 const LARGE: (usize, usize) = (1, 1 << 20);
-/// The number of deploys in the memory measurement.
+/// How many deploys [`memory`] makes to see whether memory use grows.
 const MANY: usize = 300;
 /// The pause before a measurement, so that all hosts are idle.
 const QUIET: Duration = Duration::from_secs(2);
@@ -62,14 +62,14 @@ impl Site {
         Ok(())
     }
 
-    /// Changes all files.
+    /// Makes each file of the next deploy one byte longer, so that the hosts must rewrite it.
     fn change(&mut self) -> anyhow::Result<()> {
         self.bytes += 1;
         self.write()
     }
 
-    /// When the last file of the current version was written. `None` if a host still lacks a file
-    /// of this version.
+    /// Returns the time at which the slowest host finished writing the deployed files. Returns
+    /// `None` while a file on any host is missing or out of date.
     fn applied(&self, hosts: &[Host]) -> Option<SystemTime> {
         use std::os::unix::fs::MetadataExt;
         let files =
@@ -131,8 +131,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how much of a deploy's time is needed just to write the files. The baseline measurement
-/// only writes to etcd, and so does not include this time.
+/// Measures the time that a deploy needs for writing files alone. The baseline measurement only
+/// writes to etcd, and so does not include this time.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
@@ -186,9 +186,9 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Measures the baseline for a deploy. Copies the data and the record of the newest deploy to the
-/// keys in [`PLAIN`], with one request each. Returns the time until all `watches` have received the
-/// second write.
+/// Measures how fast etcd alone can deliver a deploy, as a baseline for the agents. Copies the
+/// newest deploy's two values (data and record) to the keys in [`PLAIN`], with one request each.
+/// Returns the time until all `watches` have received the second write.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {
         let found = member.ask("/v3/kv/range", &range(prefix), FAILED)?;

@@ -36,7 +36,7 @@ impl Disk {
         run(Command::new("fsfreeze").arg("-f").arg(&self.at))
     }
 
-    /// Ends the freeze, so that all programs continue.
+    /// Unfreezes the file system, so that blocked writes to it continue.
     pub(super) fn thaw(&self) -> anyhow::Result<()> {
         run(Command::new("fsfreeze").arg("-u").arg(&self.at))
     }

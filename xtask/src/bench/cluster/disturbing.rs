@@ -14,7 +14,7 @@ use super::{Bench, FAILED, gateways, row, write_gaps};
 use crate::processes::hosts::{Host, Programs, form};
 use crate::processes::until;
 
-/// The exit code of an agent that is not allowed to start.
+/// The exit code of an agent whose state directory is already in use by another agent.
 const REFUSED: i32 = 3;
 /// How long a cluster with a hanging member is observed.
 const HANGS: Duration = Duration::from_secs(2);

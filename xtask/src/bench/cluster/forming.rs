@@ -9,7 +9,7 @@ use crate::random::Dice;
 
 /// The number of hosts and the number of voters in the cluster that `crowd` measures.
 const CROWD: (usize, usize) = (20, 5);
-/// The longest pause between two starts when hosts start in random order, in milliseconds.
+/// The upper limit for the random pause before the next host starts, in milliseconds.
 const APART: u64 = 1_500;
 
 /// Measures the time from the first start until all hosts are voters and serve clients.

@@ -15,7 +15,8 @@ use crate::random::Dice;
 
 /// Number of voters in the clusters.
 const SIZE: usize = 3;
-/// The longest pause between two restarts of killed hosts, in milliseconds.
+/// The upper limit for the random pause between restarting one killed host and the next host, in
+/// milliseconds.
 const APART: u64 = 300;
 
 /// Sends a signal to the leader's host, and measures the time until another host accepts a write.
@@ -35,7 +36,8 @@ fn lose_leader(bench: &Bench, signal: Signal, name: &str, bar: &str) -> anyhow::
     Ok(())
 }
 
-/// Freezes the leader's disk, and measures the time until another host accepts a write.
+/// Blocks all writes to the leader's disk, and measures the time until another host accepts a
+/// write.
 pub(super) fn disk_stalls(bench: &Bench) -> anyhow::Result<()> {
     let programs = &bench.programs;
     let stalled = |form: &dyn Fn(&mut [Host]) -> anyhow::Result<Duration>| {

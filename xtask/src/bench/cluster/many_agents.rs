@@ -18,19 +18,19 @@ use crate::processes::usage::Usage;
 pub(super) const VOTERS: usize = 3;
 /// Time between the starts of two agents.
 const APART: Duration = Duration::from_millis(20);
-/// How long the leader's host is observed.
+/// How long the benchmark watches the idle cluster to measure CPU use and to count store writes.
 const LOOK: Duration = Duration::from_secs(30);
 /// Time limit for all agents to claim their host names in the store.
 const CLAIMED: Duration = Duration::from_secs(120);
 /// How long to wait for the lease on a dead agent's host name to expire. This is more than twice
 /// the duration of the lease.
 const ENDED: Duration = Duration::from_secs(30);
-/// The keys with which agents claim their host names.
+/// The key prefix in the store under which agents claim their host names.
 const CLAIMS: &str = "/quorate/1/host/";
 
 /// How many inotify instances a user may have; each agent has one.
 const INSTANCES: &str = "/proc/sys/fs/inotify/max_user_instances";
-/// Number of agents per user, if the inotify limit requires several users.
+/// How many agents run as one user, if there are too many agents for a single user's inotify limit.
 const OF_A_USER: usize = 100;
 /// The first user ID to use if the agents run as several users. Most systems have no account with
 /// this ID.

@@ -79,7 +79,7 @@ pub(super) struct Options {
 
 /// Time limit for one step of a measurement.
 const FAILED: Duration = Duration::from_secs(30);
-/// The measured cluster sizes.
+/// The cluster sizes for which the benchmark measures how fast a cluster forms.
 const SIZES: [usize; 4] = [1, 3, 5, 7];
 /// etcd's heartbeat interval and election timeout for a low-latency network, in milliseconds.
 const SHORT: (u32, u32) = (20, 200);
@@ -115,7 +115,7 @@ struct Bench {
     options: Options,
 }
 
-/// Measures the chosen rows, and prints each as soon as it is done.
+/// Runs the cluster measurements that `--rows` selects, and prints each result immediately.
 pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Result<ExitCode> {
     let chosen = super::chosen(&ROWS, &options.rows)?;
     let (etcd, folder) = (super::etcd()?, super::folder()?);

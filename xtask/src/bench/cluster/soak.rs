@@ -18,7 +18,7 @@ const HOSTS: usize = 5;
 const HANGS: Duration = Duration::from_secs(3);
 /// The key prefix of the change history in the store.
 const HISTORY: &str = "/quorate/1/history/";
-/// How many changes the store may keep.
+/// The soak test fails if it ends with more than this many entries under the prefix [`HISTORY`].
 const KEPT: usize = 200;
 /// Permitted growth of memory, in percent.
 const FLAT: u64 = 10;

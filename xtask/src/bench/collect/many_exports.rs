@@ -13,7 +13,7 @@ use crate::processes::agent::{Agent, PATIENCE};
 
 /// Number of operations per transaction, as in the agent.
 const OPERATIONS: usize = 126;
-/// Number of keys per page, as in the agent.
+/// How many keys one read request to etcd fetches. The agent uses the same number.
 const PAGE: usize = 1_000;
 /// Size of one export's record in bytes.
 const RECORD: usize = 230;
@@ -86,8 +86,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // The channel `closed` may hold the times of several watch events. The last event marks the
-        // end of publishing.
+        // Publishing may cause several watch events, whose arrival times wait in `closed`. The last
+        // event marks the end of publishing.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }

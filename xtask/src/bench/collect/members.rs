@@ -48,12 +48,12 @@ impl Members {
         Client(Gateway::tcp(format_args!("127.0.0.1:{port}")))
     }
 
-    /// Bytes that all members have sent to clients.
+    /// Total bytes sent to clients, summed over all members.
     pub(super) fn sent(&self) -> anyhow::Result<f64> {
         self.counted("etcd_network_client_grpc_sent_bytes_total")
     }
 
-    /// Bytes that all members have received from clients.
+    /// Total bytes received from clients, summed over all members.
     pub(super) fn received(&self) -> anyhow::Result<f64> {
         self.counted("etcd_network_client_grpc_received_bytes_total")
     }
@@ -62,7 +62,7 @@ impl Members {
         Ok(self.by_method(name)?.values().sum())
     }
 
-    /// Number of messages that all members have received, for each gRPC method.
+    /// The number of received messages for each gRPC method, summed over all members.
     pub(super) fn messages(&self) -> anyhow::Result<BTreeMap<String, f64>> {
         self.by_method("grpc_server_msg_received_total")
     }
@@ -95,7 +95,7 @@ pub(super) fn cpu(process: u32) -> Duration {
     Usage::of(process).map_or(Duration::ZERO, |usage| usage.cpu)
 }
 
-/// A client of one member.
+/// An etcd client that sends all its requests to the same etcd member.
 pub(super) struct Client(pub(super) Gateway);
 
 /// Builds a put operation for a transaction.

@@ -58,7 +58,8 @@ struct Bench {
     rows: Vec<Row>,
 }
 
-/// Measures the chosen rows and prints the table, even if a measurement fails.
+/// Runs the measurements named in `rows` and prints a table of results, even if a measurement
+/// fails.
 pub(super) fn run(
     agent: &Path,
     rows: &[String],
@@ -101,13 +102,13 @@ impl HostTimes {
         self.0.concat()
     }
 
-    /// The time of the slowest host in each round.
+    /// For each round, the time until the slowest host had received the change.
     fn last(&self) -> Vec<Duration> {
         self.0.iter().filter_map(|round| round.iter().max().copied()).collect()
     }
 }
 
-/// A percentile in milliseconds.
+/// Returns the given percentile of the durations in `all`, in milliseconds.
 fn rank(all: &[Duration], percent: usize) -> anyhow::Result<f64> {
     table::rank(all, percent).map(ms).context("nothing was measured")
 }

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 pub(super) struct Simulated {
     /// The host name.
     pub(super) host: String,
-    /// Names and contents of the files.
+    /// The name and the content of each file that this host exports.
     pub(super) files: Vec<(String, String)>,
 }
 

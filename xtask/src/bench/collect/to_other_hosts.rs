@@ -15,15 +15,15 @@ use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// The pause between edits of the export, per collecting agent. For 100 agents, the total pause is
-/// 1.1 s. The total is never shorter than [`GAP`].
+/// Multiplied by the number of collecting agents, this gives the pause between two edits of the
+/// export: 1.1 s for 100 agents. The pause is never shorter than [`GAP`].
 ///
 /// Each edit makes every agent report its progress to all other agents, which can take a second.
 /// The pause lets these reports finish, so that they do not slow down the next edit.
 const GAP_EACH: Duration = Duration::from_millis(11);
 
-/// Measures the baseline. One etcd client writes a key. Several other clients watch that key and
-/// write each change to a file.
+/// Measures how fast etcd alone delivers a change, as a baseline for the agents. One etcd client
+/// writes a key. Several other clients watch that key and write each change to a file.
 pub(super) fn raw(
     from: &Client,
     to: &[Client],

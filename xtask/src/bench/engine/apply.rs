@@ -16,13 +16,14 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// The number of files in each of two runs under `strace`. The difference between the runs gives
-/// the number of system calls per file.
+/// To count system calls, the agent runs under `strace` with each of these numbers of files. The
+/// difference between the two counts gives the number of system calls per file.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);
 
-/// Measures the chosen scenarios from S1 to S6.
+/// Measures how fast files are applied: the first run, a run without changes, runs with
+/// dependencies, and start-up. These are the scenarios S1 to S6, and `--only` selects among them.
 pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
     if plan.wants("S1") || plan.wants("S2") {
         let mut cpu = Vec::new();
@@ -89,7 +90,8 @@ fn both(plan: &Plan, tool: &Tool, shape: Shape, n: usize) -> anyhow::Result<[Fig
 
 /// The median results of [`both`] over several rounds, for each tool and for the baseline.
 struct Rounds {
-    /// The results in the order of the tools.
+    /// For each measured tool, the figures of its first run and of its run without changes. Quorate
+    /// comes first, followed by the tools that it is compared with.
     tools: Vec<[Figure; 2]>,
     limit: [Duration; 2],
 }
@@ -134,7 +136,8 @@ fn flat(plan: &Plan, n: usize, peers: &[Tool]) -> anyhow::Result<[Applied; 2]> {
     Ok([row("S1 apply", 0), row("S2 no-op", 1)])
 }
 
-/// Measures S1 with `--durable`. The baseline writes the same files and syncs the disk once.
+/// Measures how long the agent takes to create `n` files with `--durable`. The baseline writes the
+/// same files and syncs the disk once.
 fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     let (mut figures, mut limits) = (Vec::new(), Vec::new());
     for _ in 0..plan.times(n) {
@@ -154,7 +157,8 @@ fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     Ok(Row { limit, ..Row::of("S1 durable", n, &ours) })
 }
 
-/// S3, S4 and S5: measures the same workload with and without dependencies.
+/// Measures what dependencies cost (scenarios S3 to S5). Applies `n` files with the dependencies of
+/// `shape`, and for comparison without any dependencies.
 fn ordered(
     plan: &mut Plan,
     n: usize,
@@ -180,7 +184,7 @@ fn ordered(
     Ok(())
 }
 
-/// Counts the system calls that the agent makes for each additional file.
+/// Counts the system calls that the agent makes per file, excluding fixed costs such as start-up.
 fn calls(plan: &mut Plan) -> anyhow::Result<()> {
     let Some(strace) = tools::on_path("strace") else {
         plan.notes.push("cannot count system calls: `strace` is not installed".to_owned());

@@ -96,7 +96,8 @@ pub(super) fn is_right(file: &Path, content: &str) -> bool {
     machine_limit::is_right(file, content.as_bytes())
 }
 
-/// S7: measures repairs by the agent and by a minimal baseline program.
+/// Measures how soon the agent repairs a damaged file (scenario S7). A minimal program that only
+/// repairs files serves as the baseline.
 pub(super) fn repair(
     agent: &Path,
     folder: &Path,
@@ -148,7 +149,7 @@ pub(super) fn react(
     for round in 0..rounds.min(20) {
         let at = (round as usize * 7919 + 1) % n;
         let edited = workload::content(at).replace('x', "y");
-        // Keep the edits of earlier rounds.
+        // Edit `text` cumulatively, so that each round changes only one file of the graph.
         text = text.replace(workload::line(at).as_str(), edited.trim_end());
         let beside = kept.agent.path("graph.new");
         fs::write(&beside, &text)?;
@@ -178,7 +179,7 @@ fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<[f64; 2]> {
     Ok([memory, kept.graph_kib()?])
 }
 
-/// S9: measures the resource usage of a converged, idle agent.
+/// Measures the CPU time and memory that a converged, idle agent uses (scenario S9).
 pub(super) fn idle(
     agent: &Path,
     folder: &Path,
@@ -234,7 +235,7 @@ fn floor(folder: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>> 
     damage(folder, n, rounds)
 }
 
-/// The baseline program creates this file once its watch is active.
+/// The file that [`serve`] creates to signal that it has started to watch its folder.
 const READY: &str = "ready";
 
 /// Runs the baseline program, which repairs files until the process is killed.

@@ -70,7 +70,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How long a converged agent is observed if `--quick` is set.
 const IDLE_QUICK: Duration = Duration::from_secs(5);
 
-/// The plan and the results of one run.
+/// The settings of one run of the `engine` benchmark, and the results so far.
 struct Plan {
     ours: Tool,
     peers: Vec<Tool>,
@@ -105,7 +105,8 @@ impl Plan {
         }
     }
 
-    /// The tools that are measured with a workload of this size.
+    /// The tools to compare quorate with on `n` files. Omits tools that are too slow for that many
+    /// files, unless `--all-peers` is set.
     fn peers(&self, n: usize) -> Vec<Tool> {
         let all = self.options.all_peers;
         self.peers.iter().filter(|tool| all || n <= tool.most).cloned().collect()

@@ -16,14 +16,14 @@ use crate::bench::table::Row;
 use crate::processes::agent::{Agent, replace};
 use crate::processes::{Process, free_port};
 
-/// Time limit for a value to reach its file.
+/// How long the agent may take to write a newly sent test value to the receiving file.
 const LOST: Duration = Duration::from_secs(5);
 /// How long agents may take to find each other and to converge.
 const REST: Duration = Duration::from_secs(120);
 /// Pause before the next value is sent, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(50);
 
-/// The file that receives the values, and its folder.
+/// The file into which the agent writes each test value that it receives, and the file's folder.
 struct Received {
     folder: PathBuf,
     file: PathBuf,
@@ -38,8 +38,8 @@ impl Received {
         Ok(Received { file: received.join("value"), folder: received })
     }
 
-    /// Sends one value per round with `give`. Returns how long each value took to appear in the
-    /// receiving file.
+    /// Sends `rounds` test values to the agent by calling the closure `give` with each. Returns how
+    /// long each value took to appear in the receiving file.
     fn measure(
         &self,
         agent: &Agent,
@@ -63,8 +63,8 @@ impl Received {
         Ok(times)
     }
 
-    /// Sends the first value and waits until it arrives. The wait includes the start-up of the
-    /// agents.
+    /// Sends an initial test value and waits until it appears in the receiving file. The wait
+    /// includes the start-up of the agents.
     fn first(
         &self,
         watch: &Watcher,
@@ -103,7 +103,7 @@ fn at_rest(target: &Path, n: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// S8: measures how soon a file receives the new output of an `exec` resource.
+/// Measures how soon the agent writes the new output of an `exec` resource to a file (scenario S8).
 pub(super) fn sent(
     program: &Path,
     folder: &Path,

@@ -20,7 +20,7 @@ pub(super) struct Figure {
     pub(super) cpu: Duration,
     /// Peak memory of the largest process; 0 if `/usr/bin/time` is missing.
     pub(super) peak_kib: u64,
-    /// The share of the machine's processors that other programs used, in percent.
+    /// The percentage of the machine's CPU capacity that other programs used during the run.
     pub(super) foreign: f64,
 }
 

@@ -20,7 +20,7 @@ pub(super) enum Language {
     Salt,
 }
 
-/// A program that can apply the workload.
+/// A configuration management tool whose speed is measured: quorate or one of its competitors.
 #[derive(Clone, Debug)]
 pub(super) struct Tool {
     /// The tool's name in the result tables.
@@ -32,7 +32,8 @@ pub(super) struct Tool {
     pub(super) most: usize,
 }
 
-/// The other tools: name, language, program, package and largest workload.
+/// The tools that quorate is compared with. Each entry has the tool's name, its configuration
+/// language, its executable, the package to install, and the most files to give it by default.
 const PEERS: [(&str, Language, &str, &str, usize); 3] = [
     ("cfengine", Language::Cfengine, "cf-agent", "Debian package cfengine3", 100_000),
     ("puppet", Language::Puppet, "puppet", "Debian package puppet-agent", 1000),
@@ -60,7 +61,7 @@ pub(super) fn on_path(program: &str) -> Option<PathBuf> {
 }
 
 impl Tool {
-    /// The agent itself.
+    /// Describes quorate as one of the tools to benchmark. `program` is the path of the agent.
     pub(super) fn quorate(program: &Path) -> Tool {
         let program = program.to_owned();
         Tool { name: "quorate", language: Language::Quorate, program, most: usize::MAX }

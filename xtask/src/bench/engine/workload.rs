@@ -1,5 +1,5 @@
-//! The same workload in the language of each tool: N files with mode 0644. Each file has a
-//! different content of 100 bytes.
+//! Generates the benchmark's configuration for quorate, CFEngine, Puppet and Salt. Each tool must
+//! create the same N files with mode 0644. Each file has a different content of 100 bytes.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -19,7 +19,8 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// The dependencies, as pairs of an earlier and a later file.
+    /// The dependencies among `n` files. A pair `(a, b)` means that file `a` is applied before file
+    /// `b`.
     pub(super) fn edges(self, n: usize) -> Vec<(usize, usize)> {
         match self {
             Shape::Flat => Vec::new(),

@@ -11,10 +11,10 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// The file name without `.md`, or the name of the example. The file with the chapter's
-    /// recorded output has the same name.
+    /// The chapter's name: its file name without `.md`, or `NAME` if its text comes from
+    /// `examples/NAME/README.md`. The file with the chapter's recorded output has the same name.
     pub(crate) name: String,
-    /// The nodes, time and machine features that the chapter needs.
+    /// The settings from the chapter's header, such as its nodes and its time limit.
     pub(crate) header: Header,
     /// The chapter's text.
     pub(crate) source: Source,
@@ -60,11 +60,11 @@ pub(crate) struct Block {
 pub(crate) enum Place {
     /// On the reader's machine. Only `cargo xtask ...` can run there.
     Host,
-    /// In these nodes.
+    /// The block runs in the nodes with these names.
     Nodes(Vec<String>),
     /// In every node.
     All,
-    /// Nowhere, because the block is only displayed.
+    /// The block is only displayed and never runs.
     Nowhere,
 }
 
@@ -88,12 +88,12 @@ pub(crate) enum Action {
     },
     /// Shows something that the agent generates: a table of schema fields, or a picture of a graph.
     Made {
-        /// The table or picture.
+        /// Which table or picture the block shows.
         made: Made,
         /// Text under the table or picture.
         caption: String,
     },
-    /// Shows the time and the program versions of the book's last verification. Runs nothing.
+    /// Shows when the book was last verified, and with which program versions. Runs nothing.
     Provenance,
     /// Shows the block without running it. The string gives the reason.
     NotRun(String),
@@ -109,7 +109,7 @@ pub(crate) struct Console {
     pub(crate) mode: Mode,
     /// If set, the command is retried until its output matches or this time has passed.
     pub(crate) eventually: Option<Duration>,
-    /// Time between repetitions.
+    /// Time between two attempts, if `eventually` is set.
     pub(crate) every: Duration,
     /// Time limit for each command.
     pub(crate) timeout: Duration,
@@ -128,12 +128,14 @@ pub(crate) struct Console {
 pub(crate) struct Capture {
     /// The variable name: upper-case letters, digits and underscores.
     pub(crate) name: String,
-    /// A regular expression whose only capture group matches the value.
+    /// A regular expression that is applied to the output. Its only capture group gives the value
+    /// of the variable.
     pub(crate) regex: regex::Regex,
 }
 
 impl Capture {
-    /// Finds the value in these lines.
+    /// Extracts the variable's value from the first output line that matches the regular
+    /// expression.
     pub(crate) fn of(&self, lines: &[String]) -> Option<String> {
         let found = lines.iter().find_map(|line| self.regex.captures(line))?;
         found.get(1).map(|value| value.as_str().to_owned())

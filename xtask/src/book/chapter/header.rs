@@ -12,7 +12,7 @@ pub(crate) const KEYS: [&str; 9] =
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
 pub(crate) const LANGUAGE: u8 = 1;
-/// The values of `agent`.
+/// The values that the key `agent` accepts in a chapter's header, each with its meaning.
 const AGENTS: [(&str, Agents); 3] =
     [("auto", Agents::Running), ("empty", Agents::Empty), ("manual", Agents::Manual)];
 /// Time limit for a whole chapter, unless its header sets another one.
@@ -21,7 +21,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(90);
 /// How the agents of a chapter are started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Agents {
-    /// Each node starts its agent with an empty graph.
+    /// Each node starts its agent with a graph file that declares no resources.
     Running,
     /// Each node starts its agent without a graph file. Such an agent gets its graph from
     /// `quorate deploy`.
@@ -57,7 +57,7 @@ pub(crate) enum Making {
 /// A feature that some machines lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
-    /// Nodes in containers.
+    /// A container engine, which is needed to run the nodes in containers.
     Engine,
     /// Network partitions between nodes.
     Partition,

@@ -445,7 +445,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The attribute `exit`: absent, `any`, or a number.
+    /// Parses the attribute `exit`. Returns `None` if the block has no such attribute, and
+    /// `Some(None)` for `exit=any`.
     fn exit(&mut self) -> Option<Option<i64>> {
         let text = self.text("exit")?;
         if text == "any" {

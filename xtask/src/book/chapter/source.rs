@@ -1,11 +1,12 @@
-//! The text of a chapter with its includes. Each line knows the file that it came from.
+//! Loads the text of a chapter and expands its `{{#include}}` lines. Remembers which file each line
+//! came from.
 
 use std::io;
 use std::sync::Arc;
 
 use crate::book::problem::{At, Problem};
 
-/// How deeply includes may be nested.
+/// The maximum nesting depth of `{{#include}}` lines.
 const MAX_DEPTH: usize = 4;
 
 /// Reads a file by its path from the repository's root.
@@ -16,7 +17,7 @@ pub(crate) type Read<'a> = &'a dyn Fn(&str) -> io::Result<String>;
 pub(crate) struct Source {
     /// The lines without line endings.
     pub(crate) lines: Vec<String>,
-    /// The file and line that each line comes from. There is one entry for each element of `lines`.
+    /// For each element of `lines`, the file and the line number where it was written.
     pub(crate) origins: Vec<At>,
 }
 
@@ -26,8 +27,8 @@ impl Source {
         self.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
     }
 
-    /// The origin (file and line number) of the line at `index`, counting from 0. Past the end,
-    /// returns the origin of the last line.
+    /// Returns the file and line number that `self.lines[index]` came from. If `index` is past the
+    /// end, returns the origin of the last line.
     pub(crate) fn at(&self, index: usize) -> At {
         let last = self.origins.last();
         let at = self.origins.get(index).or(last).cloned();

@@ -23,7 +23,7 @@ use crate::paths::Exit;
 
 /// Names of the browser, in the order in which they are tried.
 const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
-/// The size of a phone.
+/// The width and height of a phone's screen, in CSS pixels.
 const PHONE: (u32, u32) = (390, 844);
 /// The size of the browser window on a desktop computer.
 const DESK: (u32, u32) = (1440, 900);
@@ -54,8 +54,8 @@ struct Looks {
     html: String,
 }
 
-/// Opens every page in every view and returns the problems, each with its page. If `pictures` is
-/// set, writes screenshots into that folder.
+/// Opens each page with each screen size and colour scheme in [`VIEWS`]. Returns the problems, each
+/// with its page. If `pictures` is set, writes screenshots into that folder.
 pub(crate) fn check(
     library: &Library,
     out: &Path,
@@ -147,11 +147,11 @@ fn search(
     Ok(format!("a search for `{word}`, which occurs only in output, finds {name}"))
 }
 
-/// Picks a word to test that the book's search covers recorded output. Returns the word and the
-/// page where the search must find it.
+/// Picks a search term that occurs only in recorded output. Searching for it shows whether the
+/// book's search index includes that output. Returns the term and the page that contains it.
 ///
-/// The word must appear in the recorded output of exactly one page, and in no Markdown source. Such
-/// words exist because the Markdown often has a wildcard where the recording has the full output.
+/// The term must appear in the recorded output of exactly one page, and in no Markdown source. Such
+/// terms exist because the Markdown often has a wildcard where the recording has the full output.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

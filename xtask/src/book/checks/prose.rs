@@ -22,7 +22,7 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// Combines the commands of both programs.
+    /// Combines the subcommands and flags of `cargo xtask` and of `quorate`.
     pub(crate) fn new(toolkit: Verbs, agent: Verbs) -> Programs {
         Programs { toolkit, agent }
     }
@@ -73,9 +73,9 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // It is not enough that some command has this flag. Suppose two commands have `--wait`,
-            // and the command on this page renames its flag. The page is then wrong, although
-            // `--wait` still exists.
+            // The flag exists, but only on commands that this page does not mention. Report it
+            // anyway. Suppose two commands have `--wait`, and the command on this page renames its
+            // flag. The page is then wrong, although `--wait` still exists.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -113,7 +113,8 @@ fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     named.iter().find(verb).map(|one| one.command.clone())
 }
 
-/// Whether the program's name is a whole word. `rest` is the text after the name.
+/// Given the text that follows a program name such as `quorate`, checks that the name ends there.
+/// This rules out longer words such as `quorate.service`.
 fn starts(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(' ')
 }
@@ -266,7 +267,8 @@ mod tests {
         }
     }
 
-    /// A copy of a program in which one subcommand or flag is renamed.
+    /// Copies a tree of subcommands and flags, and appends `-x` to the subcommand or flag `word`.
+    /// The parameter `above` lists the subcommands that lead to `word`.
     fn renamed(program: &Verbs, above: &[&str], word: &str) -> Verbs {
         let mut program = program.clone();
         let mut here = &mut program;

@@ -15,7 +15,7 @@ use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 /// wildcard.
 const WILDCARD: &str = "[..]";
 
-/// The text and the heading of a block. The check compares two values of this type: one that is
+/// What a page displays for one code block. The check compares two values of this type: one that is
 /// expected, and one that was found on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
@@ -23,7 +23,7 @@ struct Text {
     id: Option<String>,
     /// The heading above the block. The expected heading may be a substring of the real heading.
     place: String,
-    /// The text itself.
+    /// The text that the block displays.
     text: String,
 }
 
@@ -220,11 +220,12 @@ mod tests {
     use crate::book::records::bless;
     use crate::book::records::compare::Seen;
 
-    /// A chapter with its record, its files and its page.
+    /// A chapter, its recorded output, the files that it shows, and the page rendered from all
+    /// three.
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
-    /// Renders every page of the book up to the point where mdBook takes over. The blocks are
-    /// already HTML at that point, and mdBook does not change them.
+    /// Renders every page of the book, but does not run mdBook on the result. The code blocks are
+    /// already HTML in that result, and mdBook would not change them.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");

@@ -4,8 +4,8 @@
 use crate::book::chapter::block::{Action, Chapter};
 use crate::book::records::compare::recorded;
 
-/// Limits that ensure that a book really tests the program. The book must have enough blocks that
-/// run commands, and few blocks that are hidden or never run.
+/// Limits that keep a book useful as a test of quorate. The book must have enough blocks that run
+/// commands, and few blocks that are hidden or never run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Minimum number of chapters with recorded output.
@@ -14,7 +14,7 @@ pub(crate) struct Bounds {
     run: usize,
     /// Minimum number of blocks that expect a failure.
     failures: usize,
-    /// Minimum number of blocks with `eventually`.
+    /// Minimum number of blocks that retry a command until its output matches (`eventually`).
     waits: usize,
     /// Maximum percentage of blocks that are shown but not run.
     not_run_percent: usize,
@@ -31,7 +31,7 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The limits for other books. They require just one code block that runs a command.
+/// The limits for any book except quorate's own. One code block that runs a command is enough.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,
@@ -41,7 +41,8 @@ pub(crate) const ANY: Bounds = Bounds {
     hidden_percent: 100,
 };
 
-/// Reports the limits that a book does not meet.
+/// Checks a book's numbers of chapters and blocks against `bounds`. Returns a message for each
+/// number that is too low or too high.
 pub(crate) fn missed(chapters: &[&Chapter], bounds: &Bounds) -> Vec<String> {
     let blocks = || chapters.iter().flat_map(|chapter| &chapter.blocks);
     let consoles = || {

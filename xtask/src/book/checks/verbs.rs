@@ -15,10 +15,10 @@ pub(crate) struct Verbs {
     pub(crate) flags: BTreeMap<String, bool>,
 }
 
-/// A subcommand that a text mentions.
+/// A subcommand that a chapter mentions.
 #[derive(Clone, Debug)]
 pub(crate) struct Named<'a> {
-    /// The full command, with the program.
+    /// The command as a user types it, such as `quorate cluster size`.
     pub(crate) command: String,
     /// The flags and subcommands that this command accepts.
     pub(crate) verbs: &'a Verbs,
@@ -112,7 +112,7 @@ impl Verbs {
         }
     }
 
-    /// Whether the tree has no subcommands.
+    /// Whether this command has no subcommands.
     pub(crate) fn is_empty(&self) -> bool {
         self.below.is_empty()
     }
@@ -122,8 +122,8 @@ impl Verbs {
         self.flags.contains_key(flag) || self.below.values().any(|verbs| verbs.anywhere(flag))
     }
 
-    /// Lists the program and each subcommand in `words`. For `cluster size`, the result is
-    /// `quorate`, `quorate cluster` and `quorate cluster size`.
+    /// Follows the subcommands in `words`, and returns each command on the way. For `cluster size`,
+    /// the result is `quorate`, `quorate cluster` and `quorate cluster size`.
     pub(crate) fn named(&self, program: &str, words: &str) -> Vec<Named<'_>> {
         let mut path = vec![Named { command: program.to_owned(), verbs: self }];
         for word in words.split_whitespace() {
@@ -142,8 +142,9 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Finds a command named `verb` at any depth. The parameter `next` must be one of its flags or
-    /// subcommands. Returns the names of the parent commands.
+    /// Searches all nested subcommands for one whose name equals the parameter `verb`. That
+    /// subcommand must accept `next` as a flag or subcommand. Returns the names of its parent
+    /// commands.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {
@@ -155,7 +156,8 @@ impl Verbs {
         })
     }
 
-    /// The first mistake in the arguments after the program's name.
+    /// Checks the arguments of a command line, and describes the first mistake. The parameter
+    /// `words` does not include the program's name.
     pub(crate) fn wrong(&self, words: &[&str]) -> Option<String> {
         let (mut here, mut named) = (self, Vec::new());
         let (mut deepest, mut value) = (true, false);

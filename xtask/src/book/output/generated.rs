@@ -13,7 +13,7 @@ use crate::project::AGENT;
 /// omits them from the table of each kind.
 const COMMON: [&str; 6] = ["name", "meta", "hosts", "export", "hidden", "recv"];
 
-/// A table or picture that the agent generates.
+/// A table or picture that the book builds from the output of a `quorate` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Made {
     /// A table of the fields of one definition in the JSON Schema. The string is the definition's
@@ -132,7 +132,7 @@ fn maps(definition: &Value) -> Vec<&serde_json::Map<String, Value>> {
         .collect()
 }
 
-/// The values that a field accepts, such as `text or list`.
+/// Describes in words what a field accepts, such as `text or list`.
 fn form(field: &Value, definitions: &Value) -> String {
     let mut all = forms(field, definitions);
     let mut seen = BTreeSet::new();
@@ -144,8 +144,8 @@ fn form(field: &Value, definitions: &Value) -> String {
     }
 }
 
-/// Lists the types and values that a field accepts, such as `text` and `list`. The list may contain
-/// duplicates.
+/// Lists what a field accepts: types such as `text`, and literal values such as `true`. The list
+/// may contain duplicates.
 fn forms(field: &Value, definitions: &Value) -> Vec<String> {
     if let Some(name) = field["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
         return match name {

@@ -1,6 +1,6 @@
-//! Draws a timeline that shows when each resource reached its state. Each node has its own row,
-//! called a lane. The timeline also shows events: the times at which the chapter ran a `host`
-//! block.
+//! Draws a timeline that shows when each resource reached the state that the agent reports for it.
+//! Each node has its own row, called a lane. The timeline also shows events: the times at which the
+//! chapter ran a `host` block.
 //!
 //! The picture shows the times of the recorded run. A comparison of two runs ignores the times. The
 //! nodes, resources, states and events must match.
@@ -14,7 +14,7 @@ use super::topology::escape;
 /// Width of the picture, in SVG units. The names of the lanes are on the left.
 const WIDTH: f64 = 400.0;
 const NAMES: f64 = 32.0;
-/// Height of a lane.
+/// Height of one node's row in the picture, in SVG units.
 const LANE: f64 = 34.0;
 
 /// Converts the data of a timeline to text lines, which are stored as the recorded output. There is
@@ -48,7 +48,7 @@ pub(crate) fn describe(
     lines
 }
 
-/// Whether two descriptions are the same, apart from their times.
+/// Whether two timelines from [`describe`] are equal, ignoring timestamps and the order of lines.
 pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     let plain = |lines: &[String]| {
         let mut plain: Vec<String> = lines.iter().map(|line| timeless(line)).collect();

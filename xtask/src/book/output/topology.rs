@@ -36,7 +36,7 @@ impl State {
         }
     }
 
-    /// The state's name in the record.
+    /// The word for this state in the text that [`describe`] produces.
     fn word(self) -> &'static str {
         match self {
             State::Up => "up",
@@ -152,8 +152,8 @@ const RADIUS: f64 = 130.0;
 /// Radius of a node's circle.
 const DISC: f64 = 34.0;
 
-/// Renders recorded lines as SVG. The output is deterministic, and the page's style sheet sets its
-/// colours.
+/// Draws the cluster as SVG, from the text that [`describe`] produced. The output is deterministic,
+/// and the page's style sheet sets its colours.
 pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     let nodes = read(lines);
     let place = |index: usize| {

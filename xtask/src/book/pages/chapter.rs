@@ -16,7 +16,7 @@ use crate::project::CHAPTER_HEADER;
 const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
      commit from which this book was built.\n\n";
 
-/// The inputs that a page needs in addition to its chapter.
+/// The data that [`page`] needs to render a chapter, besides the chapter's own text.
 pub(crate) struct Sources<'a> {
     /// The chapter's record.
     pub(crate) record: &'a ChapterRecord,
@@ -29,8 +29,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) stamp: Option<&'a Stamp>,
 }
 
-/// The page as Markdown with HTML. If the chapter differs from its record, the error lists all
-/// differences.
+/// Renders a chapter for mdBook: the prose stays Markdown, and the code blocks become HTML. If the
+/// chapter does not match its recorded output, the error lists all differences.
 pub(crate) fn page(
     chapter: &Chapter,
     sources: &Sources<'_>,
@@ -49,7 +49,7 @@ pub(crate) fn page(
                 text.push_str(&html(chapter, block, sources));
                 continue;
             }
-            // Fold consecutive hidden blocks together if there is no text between them.
+            // Put consecutive hidden blocks into one collapsed section, unless text separates them.
             let mut steps = vec![block];
             while let Some(next) = blocks.next_if(|next| {
                 let between = &chapter.source.lines[line..next.span.0];
@@ -72,7 +72,7 @@ pub(crate) fn page(
     Ok(text)
 }
 
-/// The tables of a `provenance` block, with all details of the last full run.
+/// Renders a `provenance` block: tables with the details of the book's last full verification.
 fn provenance_html(stamp: Option<&Stamp>) -> String {
     let Some(stamp) = stamp else { return NOT_AGAIN.to_owned() };
     let row = |(name, value): (String, String)| {

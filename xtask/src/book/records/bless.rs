@@ -99,8 +99,8 @@ pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
     lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
 }
 
-/// The recorded output of a chapter after a run. A block keeps its old recording if the block was
-/// not run, or if [`still_good`] accepts that recording.
+/// Merges the output of a run into the chapter's old recorded output. A block keeps its old
+/// recording if the block was not run, or if [`still_good`] accepts that recording.
 pub(crate) fn record(
     chapter: &Chapter,
     seen: &BTreeMap<usize, Seen>,

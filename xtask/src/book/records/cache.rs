@@ -43,7 +43,7 @@ pub(crate) struct Known {
     pub(crate) fired: Vec<String>,
 }
 
-/// The inputs that chapters depend on besides their own text and files.
+/// The shared inputs that can affect the result of any chapter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Around {
     /// The text of the redaction rules.
@@ -89,7 +89,7 @@ impl Cache {
         Cache { test_run, ..cache }
     }
 
-    /// The cached result of a chapter with this key.
+    /// Returns the chapter's cached result, but only if that result was stored with the same `key`.
     pub(crate) fn of(&self, chapter: &str, key: &str) -> Option<&Known> {
         self.chapters.get(chapter).filter(|known| known.key == key)
     }

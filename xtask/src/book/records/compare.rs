@@ -28,16 +28,16 @@ pub(crate) struct Seen {
 /// or recorded earlier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drift {
-    /// The line of the chapter or file that differs.
+    /// The file name and line number at which the mismatch is reported.
     pub(crate) at: At,
     /// The name of the block or file.
     pub(crate) label: String,
-    /// The text that is printed after the field `label`. It either describes the problem or gives
-    /// details such as the node, the exit code and the duration.
+    /// A short description of the mismatch, or details of the run such as the node, the exit code
+    /// and the duration.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,
-    /// The next step for the author.
+    /// Advice that tells the chapter's author how to resolve the mismatch.
     pub(crate) next: String,
 }
 
@@ -99,7 +99,7 @@ fn unchecked(block: &Block, step: &Step) -> bool {
     block.hide && step.expected.is_empty()
 }
 
-/// Whether lines match the expected output of a step.
+/// Whether the actual output in `lines` matches the expected output of a step.
 pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
     Pattern::parse(&step.expected).is_ok_and(|pattern| pattern.matches(lines, console.how))
 }
@@ -156,8 +156,8 @@ fn difference(
     (first.map_or(step.line, |at| step.first + at), diff)
 }
 
-/// Compares a chapter and its files with the records. Building the book fails if there is any
-/// difference. `files` holds the current text of each file.
+/// Checks that a chapter, and the files that it shows, still match the chapter's recording.
+/// Building the book fails if there is any difference. `files` holds the current text of each file.
 pub(crate) fn records(
     chapter: &Chapter,
     record: &ChapterRecord,
@@ -261,7 +261,7 @@ fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) 
     None
 }
 
-/// A diff between a block's record and its text in the chapter. Empty if they match.
+/// A diff between a block as written in the chapter and as recorded. Empty if the two match.
 fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<String> {
     let Action::Console(console) = &block.action else { return Vec::new() };
     let mut diff = Vec::new();

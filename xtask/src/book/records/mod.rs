@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::chapter::{digest, sum};
 
-/// Increase this when the format of the files changes.
+/// The format version of the files with recorded output. Increase it when their format changes.
 pub(crate) const SCHEMA: u32 = 2;
 
 /// The recorded output of a chapter.
@@ -50,7 +50,8 @@ pub(crate) struct BlockRecord {
     pub(crate) id: String,
     /// Where the block ran.
     pub(crate) node: String,
-    /// Digest of the steps, to detect edits by hand.
+    /// A digest of the field `steps`. A mismatch shows that someone has edited the recording by
+    /// hand.
     pub(crate) output: String,
     /// The redaction rules that fired.
     pub(crate) rules: Vec<String>,

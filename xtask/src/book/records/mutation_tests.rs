@@ -20,7 +20,7 @@ struct Clean {
     files: BTreeMap<String, FileRecord>,
 }
 
-/// A command or output line that a test can change.
+/// A place in a chapter that a test can change: either a command, or one line of its output.
 struct Spot<'a> {
     clean: &'a Clean,
     block: usize,
@@ -104,7 +104,8 @@ impl<'a> Spot<'a> {
         &record.steps[self.step].lines
     }
 
-    /// The expected lines without wildcards, each as a `Spot`.
+    /// Returns a `Spot` for each non-blank line of this step's expected output. Returns nothing
+    /// unless that output is compared exactly and is free of wildcards.
     fn literal(self) -> Vec<Spot<'a>> {
         let plain = |line: &String| line != "..." && !line.contains("[..]") && !line.contains("{{");
         let exact = self.console().how == Match::Exact && self.step().expected == self.got();
@@ -180,7 +181,7 @@ fn flag(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("flag {}", block.at)
 }
 
-/// Changes a line of a file that the page shows.
+/// Changes one line in a file that a chapter shows, and checks that the change is reported.
 fn file(spots: &[(&Clean, String, usize)], dice: &mut Dice) -> String {
     let (clean, path, line) = dice.pick(spots);
     let mut files = clean.files.clone();
@@ -197,7 +198,7 @@ fn file(spots: &[(&Clean, String, usize)], dice: &mut Dice) -> String {
     format!("file {path}:{}", line + 1)
 }
 
-/// Renames the placeholder of a redaction rule.
+/// Renames a placeholder in a command's output, as if another redaction rule had matched.
 fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let drift = spot.judged(|step| {
@@ -246,7 +247,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     let marked = regex::Regex::new(r"\[[A-Z]+[0-9]*\]").expect("an expression");
     let holds = |spot: &Spot<'_>| {
         marked.find(&spot.got()[spot.line]).is_some_and(|found| {
-            // Use only lines in which the first `[` starts the placeholder.
+            // `rule` renames a placeholder such as `[ID1]` by editing the line's first `[`. So skip
+            // lines that have another `[` before the placeholder.
             spot.got()[spot.line].find('[') == Some(found.start())
         })
     };
@@ -272,15 +274,16 @@ fn forty_changes_are_reported_with_file_and_line() {
     assert_eq!(reported.len(), CHANGES);
 }
 
-/// Further ways to change a chapter or its recorded output. Each function makes one change and
-/// returns a description of it. The function panics if the book's checks do not report the change.
+/// Mutations that the book's checks must detect. Each public function makes one change to a chapter
+/// or its recorded output, and returns a description of the change. The function panics if the
+/// checks do not report the change.
 mod afterwards {
     use super::*;
     use crate::book::checks::links;
     use crate::book::runner::redact::{Memory, Rules};
 
-    /// Pretends that the step printed `lines`, and returns the reported difference from the
-    /// chapter. Panics if no difference is reported.
+    /// Pretends that the step printed `lines`, and compares that output with the chapter. Returns
+    /// the reported difference, or panics if there is none.
     fn difference(spot: &Spot<'_>, lines: Vec<String>) -> Drift {
         let found = spot.judged(|step| step.lines.clone_from(&lines));
         found.unwrap_or_else(|| panic!("{}: not reported", spot.block().at))
@@ -292,8 +295,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds the outputs that have `least` or more lines and no duplicate lines. Returns the first
-    /// line of each.
+    /// Finds the command outputs whose lines are all different, and returns the first line of each.
+    /// The parameter `least` is the minimum number of lines that an output must have.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();
@@ -312,7 +315,7 @@ mod afterwards {
         format!("a line dropped {}", drift.at)
     }
 
-    /// An extra line at the end.
+    /// Simulates a command that prints an extra line at the end of its output.
     pub(crate) fn added(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let spot = *dice.pick(&long(literal, 2));
         let mut lines = spot.got().to_vec();
@@ -322,7 +325,7 @@ mod afterwards {
         format!("a line added {}", drift.at)
     }
 
-    /// Two lines in reversed order.
+    /// Simulates a command that prints two of its lines in reverse order.
     pub(crate) fn swapped(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let spot = *dice.pick(&long(literal, 4));
         let mut lines = spot.got().to_vec();
@@ -332,7 +335,7 @@ mod afterwards {
         format!("two lines swapped {}", drift.at)
     }
 
-    /// A lower-case letter that became upper-case.
+    /// Simulates a command whose output has one letter changed from lower case to upper case.
     pub(crate) fn capital(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let small = |spot: &&Spot<'_>| spot.got()[spot.line].contains(char::is_lowercase);
         let spots: Vec<&Spot<'_>> = literal.iter().filter(small).collect();
@@ -361,7 +364,7 @@ mod afterwards {
         format!("another value of the same kind {}", drift.at)
     }
 
-    /// A record that was edited by hand.
+    /// Simulates a manual edit of the file with a chapter's recorded output.
     pub(crate) fn forged(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let spot = dice.pick(literal);
         let mut record = spot.clean.record.clone();
@@ -374,7 +377,7 @@ mod afterwards {
         format!("a record edited {}", found.expect("a reported difference").at)
     }
 
-    /// Two blocks whose records were swapped.
+    /// Swaps the recorded outputs of two blocks.
     pub(crate) fn exchanged(clean: &[&Clean], dice: &mut Dice) -> String {
         let two: Vec<&&Clean> = clean.iter().filter(|one| one.record.blocks.len() > 1).collect();
         let one = *dice.pick(&two);

@@ -54,8 +54,9 @@ pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
         }
         let length = if own.starts_with(frame.mark) { frame.mark.len() } else { 1 };
         let (indent, (sign, rest)) = (&line[..line.len() - own.len()], own.split_at(length));
-        // Escape the start of the line by writing it as a regular expression. A single character
-        // such as `$` or `?` needs brackets: `[$]`. A code fence (backticks or tildes) needs none.
+        // Hide the special start of the line from the chapter's parser by wrapping it in
+        // `{{re: ...}}`. In that regular expression, a single character such as `$` or `?` needs
+        // brackets: `[$]`. A code fence (backticks or tildes) needs none.
         let sign = if length == 1 { format!("[{sign}]") } else { sign.to_owned() };
         format!("{indent}{{{{re: {sign}}}}}{rest}")
     };
@@ -75,7 +76,8 @@ mod tests {
     use crate::book::records::compare::Seen;
     use crate::book::records::{StepRecord, compare};
 
-    /// The chapter text that `bless` writes if the first command printed these lines.
+    /// Pretends that the first command of the chapter `before` printed `lines`, and runs `bless` on
+    /// that output. Returns the rewritten chapter and the pretended output.
     fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),

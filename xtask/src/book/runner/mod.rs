@@ -31,10 +31,10 @@ use crate::project::STATUS;
 const HOME: &str = "/root";
 /// The folder for the files of background commands.
 const KEEP: &str = "/tmp/.book";
-/// Time limit for the runner's own queries to a node.
+/// Time limit for computing the checksum of a file that was copied to a node.
 const ASK: Duration = Duration::from_secs(10);
-/// How long the cluster's state must stay unchanged before it is drawn. This must be longer than
-/// the interval of the members' health checks, which is one second.
+/// How long the cluster's state must stay unchanged before the runner records it for a topology
+/// picture. This must be longer than the interval of the members' health checks (one second).
 const SETTLED: Duration = Duration::from_secs(2);
 /// The longest wait for a stable cluster state before a topology picture is recorded.
 const UNSETTLED: Duration = Duration::from_secs(10);
@@ -52,8 +52,8 @@ pub(crate) struct Run<'a> {
     pub(crate) read: &'a dyn Fn(&str) -> io::Result<String>,
     /// Whether to continue after a block's output differs from the chapter's text.
     pub(crate) keep_going: bool,
-    /// Positions of the blocks to compare. Earlier blocks run without a comparison. Later ones do
-    /// not run.
+    /// Positions of the blocks whose output is compared with the chapter's text. Earlier blocks run
+    /// without a comparison. Later ones do not run.
     pub(crate) blocks: Range<usize>,
     /// Called with each block before it runs.
     pub(crate) progress: &'a dyn Fn(&Block),
@@ -386,7 +386,8 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// Fails if the file in a node differs from the file on the page.
+    /// Checks that a file was copied to a node intact: the copy at `to` must have the checksum
+    /// `sum`.
     fn arrived(&self, node: &str, to: &str, path: &str, sum: &str) -> anyhow::Result<()> {
         let output = self.stage.exec(node, &format!("sha256sum '{to}'"), ASK)?;
         let there = output.lines.first().is_some_and(|line| line.starts_with(sum));
@@ -394,8 +395,8 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// The status of each agent on the block's nodes. A status is `None` if the node is not
-    /// running, and JSON null if the node is running without an agent.
+    /// Queries the agent's status on each node that the code block names. A status is `None` if the
+    /// node is not running, and JSON null if the node is running without an agent.
     fn statuses(&self, block: &Block) -> Vec<(String, Option<serde_json::Value>)> {
         let ask = |node: String| {
             let output = self.stage.exec(&node, STATUS, Duration::from_secs(10));

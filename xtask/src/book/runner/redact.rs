@@ -14,9 +14,9 @@ use serde::Deserialize;
 pub(crate) struct Rule {
     /// The rule's name in records and messages.
     pub(crate) name: String,
-    /// A regular expression whose only capture group matches the value.
+    /// A regular expression whose only capture group matches the text to redact.
     regex: Regex,
-    /// The upper-case letters between the brackets of the placeholder.
+    /// The name in the placeholder that replaces the redacted text, such as `ID` in `[ID1]`.
     pub(crate) stem: String,
     /// Whether each distinct value gets its own number, as in `[ID1]` and `[ID2]`. Otherwise, all
     /// placeholders of the rule are the same.
@@ -94,7 +94,7 @@ impl Rules {
         self.rules.iter().filter(|rule| rule.scope.is_none()).map(|rule| rule.name.as_str())
     }
 
-    /// Finds the placeholders in a text.
+    /// Returns a regular expression that matches the placeholders of these rules, such as `[ID1]`.
     pub(crate) fn placeholder(&self) -> &Regex {
         &self.placeholder
     }

@@ -127,12 +127,13 @@ struct Author<'a> {
     args: &'a Build,
     news: &'a News,
     ready: Option<Ready>,
-    /// For each chapter, the digest of the first block that has not passed yet. The next run starts
-    /// at this block or earlier.
+    /// For each chapter, the first block whose output has yet to match, identified by its digest.
+    /// The next run starts at this block or earlier.
     owed: BTreeMap<String, String>,
 }
 
-/// A cluster on which only the first blocks of a chapter have run.
+/// A cluster that is prepared for the author's next edit. A chapter has run on it up to some block,
+/// so the next run can continue from that block.
 struct Ready {
     chapter: Chapter,
     files: Files,
@@ -230,9 +231,9 @@ impl Author<'_> {
         Ok(ready)
     }
 
-    /// Continues the chapter, and stops before the block at index `end`. Records each output that
-    /// matches the chapter's text. If an output differs, stops early and returns the index of the
-    /// failed block.
+    /// Runs the chapter's next blocks, and stops before the block at index `end`. Records each
+    /// output that matches the chapter's text. If an output differs, stops early and returns the
+    /// index of the failed block.
     fn play(
         &self,
         text: &Text,
@@ -264,8 +265,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // After a signal, another thread removes the nodes, which can spoil the output. Block here
-        // in that case, so that the output is not recorded.
+        // After a signal, another thread removes the nodes. The removal can spoil the output, so
+        // block here in that case, before the output is recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }

@@ -4,7 +4,7 @@ use super::Played;
 use crate::book::chapter::block::Action;
 use crate::book::output::topology::escape;
 
-/// The message for the blocks of a chapter that was not run again.
+/// The message that each block gets if its chapter was skipped because of a cached result.
 const KNOWN: &str = "unchanged since it last passed";
 
 /// The result of a case.

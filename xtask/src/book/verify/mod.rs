@@ -186,7 +186,8 @@ pub(crate) fn verify(
         played.drifts.extend(stored(library, &played, &record));
         played.drifts.iter_mut().for_each(|drift| drift.next = library.hint(&drift.next));
         if !options.json {
-            // Print all differences at once, because another chapter may also be printing.
+            // Print all differences in one call, so that output from other threads cannot split
+            // them.
             eprint!("{}", played.drifts.iter().map(Drift::report).collect::<String>());
         }
         held(&memory).note(library, &played, key);
@@ -267,8 +268,8 @@ fn overall(
     Ok(wrong)
 }
 
-/// Finds the chapter's first requirement that this machine does not meet. Returns its name and the
-/// reason.
+/// Checks that this machine meets the chapter's requirements. Returns the name of the first unmet
+/// requirement, and the reason.
 fn lacking(page: &Page, machine: &Machine) -> Option<String> {
     let needs = &page.chapter.header.needs;
     let why = |need: &Need| machine.lacks(*need).map(|why| format!("{}: {why}", need.name()));
@@ -284,9 +285,10 @@ struct Memory {
     cache: Cache,
     /// The inputs that all chapters depend on. `None` if results are not stored.
     around: Option<Around>,
-    /// Whether stored results are used.
+    /// Whether a chapter may be skipped if the cache says that it passed before.
     trusted: bool,
-    /// The redaction rules that the skipped chapters used in their last real run.
+    /// The redaction rules that, according to the cache, match in the chapters that this run skips.
+    /// Without this list, these rules could be reported as unused.
     fired: Vec<String>,
     /// Number of chapters that were not run again.
     passed: usize,
@@ -479,7 +481,7 @@ pub(crate) fn bless(
         let text = "examples/ has uncommitted changes; commit them, or pass --yes";
         return Err(Exit::error(Exit::FAILED, text));
     }
-    // Ask the author about one chapter at a time.
+    // Without `--yes`, the author must confirm the changes, so run one chapter at a time.
     let jobs = if manner.yes { options.jobs } else { 1 };
     let options = Options { keep_going: true, jobs, ..options.clone() };
     let writing = Mutex::new(());
@@ -497,8 +499,8 @@ pub(crate) fn bless(
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// Accepts the output of a run: writes it into the chapter's text and record. Returns whether all
-/// of the output was written.
+/// Makes the output of a run the new expected output. Updates both the chapter's text and the file
+/// with its recorded output. Returns whether all of the output was written.
 ///
 /// The parameter `files` holds the files that the chapter shows or uploads. The caller must read
 /// them before the run, so that this function can detect an edit during the run.

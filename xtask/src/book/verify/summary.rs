@@ -1,4 +1,4 @@
-//! The last lines of `book verify`, with the results of all blocks.
+//! Prints the summary of all blocks' results at the end of `book verify`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{Played, second_try};
 use crate::book::chapter::block::{Action, Block};
 use crate::book::records::compare::Drift;
 
-/// The number of blocks with each result. A block with several differences counts once.
+/// How many blocks passed and how many failed. A block that fails several checks counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     /// All blocks except `provenance` blocks.
@@ -15,10 +15,10 @@ struct Counts {
     /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if its
     /// text, or a file that it shows, has changed since the recording.
     drifted: usize,
-    /// Blocks that ran without a difference.
+    /// Blocks that ran and passed all checks.
     matched: usize,
-    /// Differences that concern none of the current blocks. For example, a recorded block was
-    /// deleted, or a whole chapter could not run.
+    /// Failed checks that belong to no block in the chapter's text. For example, a recorded block
+    /// was deleted, or a whole chapter could not run.
     other: usize,
 }
 
@@ -43,7 +43,7 @@ fn made_by_run(block: &Block) -> bool {
     !matches!(block.action, Action::Provenance)
 }
 
-/// Whether a difference belongs to this block.
+/// Whether the failed check `drift` concerns this block.
 fn is_of(drift: &Drift, block: &Block) -> bool {
     drift.at == block.at
         || drift.label == format!("block {}", block.label())

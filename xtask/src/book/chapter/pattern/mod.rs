@@ -173,8 +173,9 @@ impl Pattern {
         merge_gaps(ops)
     }
 
-    /// Finds the cheapest diff between the expected lines `at..` and the actual lines `line..`.
-    /// Returns the total cost and the first step of that diff.
+    /// Finds the cheapest diff between the rest of the expected output and the rest of the actual
+    /// output. The parameter `at` is the index of the next expected line, and `line` is the index
+    /// of the next actual line. Returns the total cost and the first step of that diff.
     ///
     /// Each line that the wildcard `...` matches adds a small penalty. Without the penalty, the
     /// wildcard could swallow a changed line next to it. The change would then look like a deleted
@@ -239,7 +240,8 @@ pub(crate) fn json(lines: &[String]) -> Option<Vec<String>> {
     Some(text.lines().map(str::to_owned).collect())
 }
 
-/// Sorts the keys, regardless of the map type that `serde_json` uses in this build.
+/// Sorts the keys of all JSON objects. `serde_json` would keep them in insertion order if any crate
+/// enabled its feature `preserve_order`.
 fn sorted(value: serde_json::Value) -> serde_json::Value {
     match value {
         serde_json::Value::Object(map) => {
