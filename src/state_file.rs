@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 /// What the written content must survive: a restart of the agent, or also a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Survives {
-    /// A restart of the agent.
+    /// The content must survive a restart of the agent.
     Restart,
-    /// A restart or a power failure. The write waits until the data is on the disk.
+    /// The content must also survive a power failure. The write waits until the data is on the
+    /// disk.
     PowerFailure,
 }
 

@@ -411,7 +411,8 @@ fn graph_takes_as_long_as_its_longest_path() {
     });
 }
 
-/// The seconds that an agent needs to run eight one-second commands with these edges.
+/// Runs a graph of eight one-second commands, ordered by `edges`. Returns the seconds that the
+/// agent took.
 fn seconds_of_steps(edges: &[&str]) -> f64 {
     let site = Site::new();
     let mut text = String::from("graph: g\nresources:\n  exec:\n");

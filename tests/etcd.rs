@@ -1,4 +1,5 @@
-//! Clusters of agents in this process, with real etcd processes on loopback.
+//! Tests clusters with real etcd servers. The agents run inside the test process, and each etcd is
+//! a child process that listens on loopback.
 //!
 //! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
 //! directory, and fail if it is missing.
@@ -298,8 +299,8 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
     });
 }
 
-/// The version of etcd decides whether reads are sequential or batched: see
-/// [`EtcdStore::read_many`].
+/// [`EtcdStore::read_many`] reads all prefixes in one transaction. If etcd rejects that because its
+/// database is full, the prefixes are read one by one. Both ways must return the same entries.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_and_batched_reads_return_same_entries() {
     let site = Site::plain("h1");
@@ -343,7 +344,7 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let before = names().await;
     assert_eq!(before.len(), 3);
 
-    // Every host reports in its status that the store is nearly full.
+    // Fill most of the store. Every host must then show a warning in its status.
     let large = "x".repeat(100_000);
     for n in 0..34 {
         assert!(put(&store, &format!("/quorate/1/kv/large{n}"), &large).await, "{n}");

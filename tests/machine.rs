@@ -123,7 +123,7 @@ fn truncated_file_heals_and_contested_file_is_reported() {
     assert_eq!(reports, 1, "{}", agent.log());
 }
 
-/// Needs root to mount.
+/// This test runs only as root, because it mounts a file.
 #[test]
 fn mounted_file_is_kept_after_changes_through_other_path() {
     if !root() {
@@ -151,7 +151,7 @@ fn mounted_file_is_kept_after_changes_through_other_path() {
     wait_for(10, "the line is restored without a directory event", there);
 }
 
-/// Needs root to change the user.
+/// This test runs only as root, because the agent must start a command as the user `nobody`.
 #[test]
 fn command_runs_as_user_without_access_to_agent_directory() {
     if !root() {

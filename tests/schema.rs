@@ -106,7 +106,7 @@ fn schema_rejects_values_of_the_wrong_type() {
     }
 }
 
-/// Collects the differences between a value and its schema.
+/// Checks `value` against `schema`, and adds a message to `wrong` for each violation.
 fn validate(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut Vec<String>) {
     for (word, wanted) in schema.as_object().expect("a schema is an object") {
         match word.as_str() {

@@ -14,7 +14,7 @@ mod world;
 
 use world::World;
 
-/// The number of seeds to try if `QUORATE_SEEDS` is not set.
+/// How many random seeds the test tries if `QUORATE_SEEDS` is not set.
 const SEEDS: u64 = 100;
 
 fn asked(name: &str) -> Option<u64> {

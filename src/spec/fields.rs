@@ -18,7 +18,7 @@ type Field = (Cow<'static, str>, Value);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fields(Arc<Vec<Field>>);
 
-/// Shared by all resources without fields.
+/// An empty list of fields. All resources without fields share this one allocation.
 static NONE: LazyLock<Arc<Vec<Field>>> = LazyLock::new(Arc::default);
 
 impl Default for Fields {
@@ -53,7 +53,7 @@ impl Fields {
         self.0.is_empty()
     }
 
-    /// The value of this field.
+    /// Returns the value of the field called `name`.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value)
     }

@@ -14,7 +14,7 @@ pub enum Lifetime {
     For(u64),
 }
 
-/// The units of a lifetime, in seconds, the largest first.
+/// The suffixes that a lifetime can have, each with its length in seconds. The largest is first.
 const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
 
 /// Parses a duration such as `10m`: digits and one of `s`, `m`, `h` and `d`. Returns seconds.
@@ -38,7 +38,7 @@ pub fn duration(text: &str) -> Option<Duration> {
 impl Lifetime {
     /// The shortest lifetime in seconds. It gives the agent enough time to renew the lease.
     pub const SECONDS_MIN: u64 = 10;
-    /// The longest duration in seconds: thirty days.
+    /// The longest lifetime in seconds. It equals thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;
 
     /// Parses the displayed form: `session`, `permanent`, or a duration such as `10m`.

@@ -13,7 +13,7 @@ use thiserror::Error;
 pub struct Meta {
     /// Check only; never change anything.
     pub noop: bool,
-    /// How many times a failed run is retried without a new event.
+    /// How many times the agent retries a failed run by itself, without waiting for a new event.
     pub retry: Retry,
     /// Whether a successful run resets the number of retries.
     pub retryreset: bool,
@@ -89,14 +89,14 @@ impl fmt::Debug for Meta {
 /// How many times a failed run is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// This number of times.
+    /// Retry at most this many times.
     Times(u16),
     /// Until a run succeeds.
     Forever,
 }
 
-/// A limit on how often events cause runs. It works as a token bucket that holds `burst` tokens.
-/// `every` is the time until the bucket gets another token.
+/// A rate limit for the runs that are triggered by events. It works as a token bucket that holds
+/// `burst` tokens and gains one token per interval `every`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The average time between two events. Never zero.
@@ -123,24 +123,24 @@ impl Limit {
     }
 }
 
-/// A lock that at most `count` runs can hold at once. The count is part of the lock's name, so `a`
-/// and `a:1` are different locks.
+/// A lock that limits how many resources can run at once. The limit (`count`) is part of the lock's
+/// name, so `a` and `a:1` are different locks.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Semaphore {
     name: Arc<str>,
     count: u32,
 }
 
-/// Why a text does not name a lock.
+/// An error from parsing a lock, which is written as `NAME` or `NAME:COUNT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SemaphoreError {
-    /// There is no name before the count.
+    /// The lock's name is empty, as in `:3`.
     #[error("the lock has no name")]
     Empty,
     /// There is a number in place of the name.
     #[error("the name of a lock cannot be a number")]
     Number,
-    /// The text after the name is not a count.
+    /// In `NAME:COUNT`, the part after the colon is not a valid count, as in `db:0`.
     #[error("the lock's size, after the last `:`, must be a whole number from 1 to 4294967295")]
     Count,
 }

@@ -21,7 +21,7 @@ pub use rule::{FullRule, HostSelector, Terms};
 /// The value of one field. Scalars are already converted to the type in the kind's field table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
-    /// `true` or `false`.
+    /// A boolean.
     Bool(bool),
     /// A whole number.
     Int(i64),
@@ -38,7 +38,8 @@ pub enum Value {
 pub struct Export {
     /// Whether the resource is only exported and not applied on this host, as with `@@`.
     pub hidden: bool,
-    /// The other export settings. Most exports use the defaults.
+    /// The settings under the key `export`, such as `to` and `channel`. Most exports use the
+    /// defaults.
     pub terms: Arc<Terms>,
 }
 
@@ -48,27 +49,28 @@ impl Default for Export {
     }
 }
 
-/// Says which resource sends the value for a field, and under which name.
+/// The source of a field that is set with `recv`: another resource, and one of the values that it
+/// sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receive {
     /// The resource that sends the value. It runs first.
     pub from: ResourceId,
-    /// The name, such as `stdout`, under which `from` sends the value.
+    /// The name of the value to receive, such as `stdout`.
     pub key: String,
 }
 
-/// A [`Receive`] with its positions in the graph file.
+/// One entry under the key `recv`, with the positions of its parts in the graph file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiveSpec {
     /// Where the value comes from.
     pub receive: Receive,
-    /// The position of the receiving field's name.
+    /// Where the graph file names the field that receives the value.
     pub span: Span,
-    /// The position of the sender's name.
+    /// Where the graph file names the resource that sends the value.
     pub from_span: Span,
 }
 
-/// One entry of `collect`.
+/// One rule from the list `collect` in a graph file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CollectRule {
     /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind.

@@ -1,5 +1,5 @@
-//! A collect rule in quorate's own format, as declared. Patterns and templates are stored as
-//! strings; the `matching` module compiles them.
+//! A collect rule in quorate's format, which has more options than mgmt's. Patterns and templates
+//! are stored as strings; the `matching` module compiles them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -46,7 +46,7 @@ pub struct FullRule {
     pub within: Option<String>,
     /// The risky effects that the rule explicitly allows.
     pub allow: BTreeSet<Consent>,
-    /// Which host wins if exporting hosts disagree.
+    /// Which host wins if several hosts export one resource with different values.
     pub conflict: Conflict,
     /// What happens to a resource whose export was withdrawn.
     pub gone: Gone,
@@ -54,9 +54,9 @@ pub struct FullRule {
     pub expect: Expect,
     /// How long the rule waits for more changes. With `None`, it applies changes immediately.
     pub wait: Option<Wait>,
-    /// Resources that run before the collected resources.
+    /// The collected resources run after the resources in this list.
     pub after: Vec<Reference>,
-    /// Resources that run after the collected resources.
+    /// The collected resources run before the resources in this list.
     pub before: Vec<Reference>,
     /// Resources that run after the collected resources, and are refreshed when a collected
     /// resource changes.
@@ -140,15 +140,16 @@ pub enum Where {
     All(Vec<Where>),
     /// At least one of these conditions is true.
     Any(Vec<Where>),
-    /// This condition is false.
+    /// The inner condition is false.
     Not(Box<Where>),
-    /// The export's published name matches.
+    /// The name under which the export was published satisfies the matcher.
     Name(Matcher),
     /// The name of the exporting host matches.
     Host(Matcher),
-    /// A label of the export passes the test.
+    /// The export's label with this key passes the [`LabelTest`].
     Label(String, LabelTest),
-    /// A label of the exporting host passes the test. Operators assign these labels.
+    /// The exporting host's label with this key passes the [`LabelTest`]. Operators assign these
+    /// labels.
     HostLabel(String, LabelTest),
     /// A field of the export matches.
     Field(String, Matcher),
@@ -161,7 +162,7 @@ pub enum Where {
 pub enum LabelTest {
     /// Whether the label exists.
     Exists(bool),
-    /// The label exists and matches.
+    /// The label exists, and its value satisfies the matcher.
     Matches(Matcher),
 }
 
@@ -218,15 +219,15 @@ pub enum Take {
 /// A risk that a collect rule must accept explicitly with `allow`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consent {
-    /// Kinds that run programs or change the system.
+    /// Allows the rule to collect resources that run programs or change the system, such as `exec`.
     Power,
     /// Collected resources can remove files on this host.
     Remove,
     /// Files with the setuid or setgid bit, which run with the rights of another user or group.
     Setid,
-    /// Collected resources can read files on this host.
+    /// Allows collected resources to read files on this host.
     LocalSource,
-    /// Exporting hosts that have not proved their identity.
+    /// Allows the rule to collect resources such as `exec` even from unauthenticated hosts.
     Unauthenticated,
 }
 
@@ -258,9 +259,9 @@ pub enum Conflict {
     /// No host wins. If this host already applies one version of the resource, it keeps that
     /// version while any host still exports it.
     Hold,
-    /// The host that published last wins.
+    /// The most recently published export wins.
     Newest,
-    /// The host whose name matches the earliest of these patterns wins.
+    /// A list of host name patterns in order of preference. The most preferred host wins.
     Prefer(Vec<String>),
 }
 
@@ -281,14 +282,14 @@ pub enum Gone {
 pub struct Wait {
     /// The rule applies the changes after this much time without a further change.
     pub quiet: Duration,
-    /// The maximum delay after the first change.
+    /// The longest time that the rule delays a change, even if further changes keep arriving.
     pub max: Duration,
 }
 
 impl Wait {
     /// The longest time that a rule may wait: one hour.
     pub const MAX: Duration = Duration::from_secs(3_600);
-    /// The default for `max`, as a multiple of `quiet`.
+    /// If a rule does not set [`Wait::max`], it defaults to [`Wait::quiet`] times this factor.
     pub const TIMES: u32 = 10;
 }
 

@@ -23,10 +23,11 @@ const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 /// this time.
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
-/// An event for the reader.
+/// An event that [`follow`] sends to its caller, the reader.
 #[derive(Clone, Debug)]
 pub enum FollowEvent {
-    /// All entries below the prefix. They replace the data from all earlier events.
+    /// All entries whose keys start with the followed prefix. They replace the data from all
+    /// earlier events.
     Reset(Snapshot),
     /// All changes since the last event. An empty batch only means that the store is reachable
     /// again.
@@ -122,7 +123,8 @@ impl Follower<'_> {
         Err(StoreError::Unavailable("the watch ended".to_owned()).into())
     }
 
-    /// Brings the reader up to date. Returns the revision to watch from.
+    /// Reads the store, and sends an event with the missed changes or with all entries. Returns the
+    /// revision to watch from.
     async fn read(&mut self) -> Result<i64, StopReason> {
         let missed = match &self.reported {
             Some(known) => self.missed_changes(known).await?,
@@ -161,8 +163,8 @@ impl Follower<'_> {
         let mut changes = Vec::new();
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
-            // The keys and the values were read at different revisions. Continue from the older
-            // revision, so that the watch reports all changes between the two reads.
+            // `there` (the keys) and `changed` (the values) may come from different revisions.
+            // Continue from the older one, so that the watch reports all changes in between.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }

@@ -1,5 +1,5 @@
-//! An in-memory store for a standalone agent. It behaves like etcd: `store::contract` runs the same
-//! checks on both stores.
+//! An in-memory store for an agent that runs without a cluster. It behaves like etcd:
+//! `store::contract` runs the same checks on both stores.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -177,7 +177,7 @@ async fn send_changes(
     }
 }
 
-/// Ends a lease when it expires.
+/// Waits until the time of the lease `id` has run out, and then removes the lease and its keys.
 async fn expire(shared: Weak<Shared>, id: i64) {
     loop {
         let Some(ends) =

@@ -61,7 +61,7 @@ pub enum Change {
     },
 }
 
-/// All changes of one or more complete revisions, in order.
+/// The changes of one or more revisions, in order. A revision is never split between batches.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The newest revision in this batch.
@@ -81,7 +81,7 @@ pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 pub enum Compare {
     /// The key does not exist.
     Missing(String),
-    /// The key was last changed at this revision.
+    /// True if the key was last changed at this revision.
     Revision(String, i64),
 }
 
@@ -186,8 +186,8 @@ pub trait Store: Send + Sync {
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError>;
     /// Ends the lease and deletes its keys, all in one revision.
     async fn revoke(&self, lease: LeaseId) -> Result<(), StoreError>;
-    /// Whether leases expire unless they are refreshed. In the store of a standalone agent, leases
-    /// never expire.
+    /// Whether leases need regular refreshing to stay alive. In the store of a standalone agent,
+    /// leases never expire.
     fn leases_expire(&self) -> bool {
         true
     }

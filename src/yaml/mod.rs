@@ -44,7 +44,7 @@ pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnost
     (program, found)
 }
 
-/// Like [`parse`], but also returns the positions where the text can be cut. After the file has
+/// Like [`parse`], but also returns where each resource starts in the text. After the file has
 /// changed, [`edit`] uses these positions to parse only the changed part.
 pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
     let (program, found, seams) = read_with(kind::all(), text, |one| Seams::of(text, one));

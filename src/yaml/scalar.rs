@@ -222,7 +222,8 @@ fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     text(name, node, sink).map(Value::Str)
 }
 
-/// Reports that `name` expects another value. Always returns `None`, for the caller to pass on.
+/// Reports an error such as "`name` takes a string, not a list". Always returns `None`, for the
+/// caller to pass on.
 pub(super) fn refuse<T>(
     name: &str,
     wanted: &str,

@@ -9,7 +9,7 @@ use crate::diag::render;
 use crate::graph::compile;
 use crate::spec::{CollectRule, Export, Value};
 
-/// A graph file like those in the five cluster examples.
+/// Returns a graph file for the host `letter`, which exports one file and collects all files.
 fn example(letter: char) -> String {
     let big = letter.to_ascii_uppercase();
     let lines = [

@@ -23,7 +23,7 @@ fn wait<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
     }
 }
 
-/// The files in a host's folder for collected files.
+/// Returns the names of the files that the host has collected into its directory `out`.
 fn collected(host: &Host) -> BTreeSet<String> {
     let entries = std::fs::read_dir(host.path("out")).expect("a folder");
     entries.map(|one| one.expect("an entry").file_name().to_string_lossy().into_owned()).collect()
@@ -146,8 +146,8 @@ fn three() -> (Vec<Host>, String) {
     (hosts.into(), token.trim().to_owned())
 }
 
-/// Denies the exports of h4 in the policy. The other hosts must stop collecting them, and the store
-/// must reject further exports from h4.
+/// Sets a policy that denies the exports of h4. The other hosts must stop collecting them, and the
+/// store must reject further exports from h4.
 fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
     let policy = hosts[0].path("policy.yaml");
     std::fs::write(&policy, "rules:\n- deny: {hosts: [h4], kinds: [file]}\n").expect("a file");
@@ -190,7 +190,8 @@ fn host_cannot_write_records_of_another_with_auth() {
         if listed.matches(" key ").count() == 3 { Ok(()) } else { Err(listed) }
     });
 
-    // Change an export of h1 and restart h2. All hosts, including h2, must collect the new content.
+    // Change the content that h1 exports. Then restart h2. All hosts, including h2, must collect
+    // the new content.
     hosts[0].graph(&exchanging("h1", "two"));
     assert_eq!(hosts[1].end_with(Signal::SIGTERM), Some(0));
     hosts[1].join_secured(Some(&seed), &[]);
@@ -237,7 +238,7 @@ fn out(host: &Host, name: &str) -> Option<String> {
     std::fs::read_to_string(host.path("out").join(name)).ok()
 }
 
-/// Exports and rules that depend on labels.
+/// A graph in which a resource, an export and a collect rule each depend on host labels.
 const LABELLED: &str = "\
 resources:
   file:

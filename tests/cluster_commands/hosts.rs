@@ -45,7 +45,7 @@ impl Said {
     }
 }
 
-/// A host, and its agent while it runs.
+/// A test host, together with its agent process if one is running.
 pub(crate) struct Host {
     host: host::Host,
     agent: Option<Agent>,
@@ -237,12 +237,12 @@ pub(crate) fn hosts(n: usize, voters: u16) -> Vec<Host> {
     hosts
 }
 
-/// A client that writes to all hosts.
+/// Starts a client that keeps writing to the store through the client URLs of these hosts.
 pub(crate) fn writer(hosts: &[Host]) -> Writer {
     Writer::start(&hosts.iter().map(Deref::deref).collect::<Vec<_>>())
 }
 
-/// How many voters are up in a report.
+/// Counts the voters that a cluster status report lists as up.
 pub(crate) fn up(report: &Value) -> usize {
     let hosts = report["cluster"]["hosts"].as_array().map(Vec::as_slice).unwrap_or_default();
     hosts.iter().filter(|one| one["role"] == "voter" && one["member"]["up"] == true).count()

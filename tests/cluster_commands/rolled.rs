@@ -1,4 +1,4 @@
-//! `cluster roll` restarts all agents while a client writes.
+//! Tests `cluster roll`, which restarts all agents. A client keeps writing during the restarts.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `cluster recover` with certificates, and after all addresses have changed.
+//! Tests the recovery of clusters that use certificates, and of clusters whose addresses have all
+//! changed. Also tests the replacement of the CA.
 
 use std::path::{Path, PathBuf};
 
@@ -108,7 +109,8 @@ fn cluster_with_certificate_files_recovers() {
     assert_eq!(alone(&hosts[0], 2)["cluster"]["uuid"], uuid);
 }
 
-/// Once all addresses have changed, no member can reach any other.
+/// After all addresses have changed, no member can reach any other.
+/// `cluster recover --addresses-changed` must repair the cluster.
 #[test]
 fn cluster_recovers_after_all_addresses_changed() {
     let mut hosts = hosts(3, 3);
@@ -240,8 +242,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // Every voter receives the CA's key. Replace the voter h3 with h4, so that the cluster includes
-    // a former voter that has had this key.
+    // Replace the voter h3 with h4. Every voter receives the CA's key, so h3 is then a former voter
+    // that has had this key.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

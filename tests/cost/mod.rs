@@ -25,7 +25,7 @@ fn files(n: usize) -> String {
     text
 }
 
-/// An agent that manages this many files and has nothing to do.
+/// Starts an agent that manages `n` files, and waits until the agent is idle.
 fn at_rest(site: &Site, n: usize) -> Agent {
     std::fs::create_dir(site.path("target")).expect("a folder");
     site.write("site.yaml", &files(n));
@@ -57,7 +57,7 @@ fn number(file: &Path, name: &str) -> u64 {
     first.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
-/// How often the threads of a process went to sleep voluntarily.
+/// Counts the voluntary context switches of all threads of a process.
 fn switches(id: i32) -> u64 {
     let threads = std::fs::read_dir(process(id).join("task")).expect("a process");
     threads
@@ -136,17 +136,18 @@ fn file_needs_at_most_five_system_calls() {
         return;
     }
     let (few, many) = (calls(100), calls(400));
-    // The first run needs five system calls per file:
+    // Creating a file (the phase `apply`) needs five system calls:
     // - Open the directory, and look up the target (2).
     // - Open a temporary file, read its mode, and rename it to the target (3).
-    // The second run needs three: open the directory, look up the target, and open the target.
+    // Checking it (`again`) needs three: open the directory, look up the target, and open it.
     for (phase, most, at) in [("apply", 5.2, 0), ("again", 3.2, 1)] {
         let each = (many[at] as f64 - few[at] as f64) / 300.0;
         assert!(each <= most, "{phase}: {each:.1} a file ({} then {})", few[at], many[at]);
     }
 }
 
-/// A site with `n` files in each of two directories of one file system.
+/// Creates a test directory with a graph that manages two subdirectories with `n` files each. Both
+/// are on the same file system.
 fn two_folders(n: usize) -> Site {
     let site = Site::apart();
     let mut text = "graph: durable\nresources:\n  file:\n".to_owned();

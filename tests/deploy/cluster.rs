@@ -99,7 +99,7 @@ impl Cluster {
         cluster
     }
 
-    /// Hosts whose agents do not run yet.
+    /// Creates a cluster of hosts with these names, without starting their agents.
     pub(crate) fn of(names: &[&str]) -> Cluster {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let hosts = names.iter().map(|name| Host::new(name)).collect();
@@ -228,8 +228,8 @@ impl Cluster {
         wait_with(LONG, what, || (self.file(host, name)? == text).then_some(()));
     }
 
-    /// The time when a host's file resource entered its current state. A run of the resource
-    /// updates this time.
+    /// Returns the time when the resource `file[name]` on `host` entered its current state. A run
+    /// of the resource updates this time.
     pub(crate) fn since(&self, host: &str, name: &str) -> Value {
         let status = self.agent(host).status();
         // Collected resources keep the name that they were exported with.
@@ -257,12 +257,12 @@ impl Cluster {
         Said::of(self.command(words).output().expect("the program starts"))
     }
 
-    /// Deploys the directory.
+    /// Runs `quorate deploy WORDS` on the test's default directory, [`Cluster::directory`].
     pub(crate) fn deploy(&self, words: &[&str]) -> Said {
         self.deploy_from(&self.directory(), words)
     }
 
-    /// Deploys another directory.
+    /// Runs `quorate deploy WORDS DIRECTORY` on `h1`.
     pub(crate) fn deploy_from(&self, directory: &Path, words: &[&str]) -> Said {
         let directory = directory.to_str().expect("a path in UTF-8");
         self.ask(&[words, &[directory]].concat())

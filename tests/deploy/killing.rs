@@ -1,4 +1,4 @@
-//! Commands and agents that are killed during a deploy.
+//! Tests that kill `quorate deploy` or an agent in the middle of a deploy.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -13,8 +13,8 @@ use crate::support::etcd::etcd;
 use crate::support::host::WITH_FAULTS;
 use crate::support::{Agent, LONG, wait_with};
 
-/// The time limit for the next deploy after a deploy command was killed. The killed command's lease
-/// takes 30 s to expire, and the limit adds 2 s.
+/// When a deploy command was killed, the next deploy must finish within this time. The killed
+/// command's lease takes 30 s to expire, and the limit adds 2 s.
 const NEXT: Duration = Duration::from_secs(30 + 2);
 
 #[test]

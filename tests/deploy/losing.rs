@@ -55,7 +55,8 @@ impl Etcd {
         Etcd { child, folder: folder.to_owned(), port }
     }
 
-    /// Restarts etcd with a copy of the data in `before`, or without data.
+    /// Restarts etcd with its data replaced by a copy of the directory `before`. With `None`, etcd
+    /// starts without data.
     fn restart_with(&mut self, before: Option<&Path>) {
         self.end();
         let data = self.folder.join("data");

@@ -15,7 +15,7 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
             "graph: two\nresources:\n  pkg:\n  - name: x\n  file:\n  - name: /a\n    contnet: x\n",
             vec![(3, 3), (7, 5)],
         ),
-        // Mistakes in the files that `source` and `template` refer to, and a duplicate resource.
+        // A missing `source` file, a faulty template, and a duplicate resource.
         (
             "graph: two\nresources:\n  file:\n  - name: /a\n    source: files/none\n  - name: \
              /b\n    template: files/motd\n  noop:\n  - {name: x, hosts: [h2]}\n  - {name: x, \

@@ -1,4 +1,4 @@
-//! Many deploys, and large ones.
+//! Tests with many deploys and with large deploys.
 
 use std::fs::{self, File};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::support::writer::Writer;
 /// The maximum total size of the deploys in the store, in bytes.
 const STORED_MAX: u64 = 256 << 20;
 
-/// The numbers that `deploy list` shows.
+/// Returns the IDs of the deploys that `deploy list` shows.
 fn listed(cluster: &Cluster) -> Vec<u64> {
     let list = cluster.ask(&["list", "--json"]).exits(0).json();
     let all = list["deploys"].as_array().cloned().unwrap_or_default();

@@ -5,7 +5,7 @@ use crate::support::in_process::{Site, etcdctl, healthy, put, refused, started, 
 
 const LOCAL: [&str; 2] = ["127.0.0.1", "localhost"];
 
-/// One agent with a valid certificate.
+/// Starts one agent with a valid certificate.
 async fn one(authority: &Authority) -> (Site, quorate::cluster::shell::ClusterHandle) {
     let site = Site::new("h1");
     let mut config = site.config(&[]);

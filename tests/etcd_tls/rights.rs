@@ -37,7 +37,7 @@ async fn joined(first: (&Site, &ClusterHandle), name: &str, client: bool) -> (Si
     (site, handle)
 }
 
-/// A request for a certificate of `host` with these names.
+/// Builds the JSON with which `host` requests a certificate that is valid for `names`.
 fn request(host: &str, names: &[&str], member: bool) -> String {
     let key = format!("04{}", "5".repeat(128));
     serde_json::json!({"host": host, "names": names, "key": key, "member": member}).to_string()
@@ -81,8 +81,8 @@ async fn renewal_rejects_names_of_other_live_hosts() {
     assert!(said.contains("`h1` is already used by h1"), "{said}");
     let said = ask(&["h2", "127.0.0.1", "localhost"]).await;
     assert!(said.contains("BEGIN CERTIFICATE"), "agents of one machine share addresses: {said}");
-    // A join token can list shared names. The new host's certificate may contain such a name even
-    // if another host uses it. Hosts behind NAT need shared names.
+    // Hosts behind NAT share a name, so a join token can list names as shared. The new host's
+    // certificate may contain such a name even if another host uses it.
     let ask_with = async |shared: &[&str]| {
         let shared = shared.iter().map(|name| (*name).to_owned()).collect();
         let wanted = Request::SharedToken { seconds: 60, uses: 1, shared };

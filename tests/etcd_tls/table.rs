@@ -19,14 +19,13 @@ use crate::support::in_process::{Site, etcdctl, healthy, post, put, started, sto
 #[derive(Clone, Copy)]
 enum Deed {
     Read,
-    /// An export in the name of the host that sends the request.
+    /// A host publishes an export of its own.
     Export,
     /// An export in the name of another host.
     ExportAsOther,
     /// A write to the key of a `kv` resource.
     Write,
-    /// Setting the labels of a host, or decommissioning the host. Either change can decide whether
-    /// the host may be a voter.
+    /// Deciding whether a host may be a voter, by setting its labels or by decommissioning it.
     DecideWhoVotes,
     ChangeMembers,
     /// Gaining the power to issue certificates, by writing the record that assigns an etcd member
@@ -39,7 +38,7 @@ enum Deed {
 enum Who<'a> {
     /// A client without a certificate.
     Anybody,
-    /// A host without a vote.
+    /// A host that is not an etcd member. It presents its host certificate.
     Host(&'a Site),
     /// An etcd member that presents its certificate.
     Member(&'a Site),

@@ -89,8 +89,8 @@ async fn three_agents_join_by_tokens_within_5_seconds() {
         let trust = vec![format!("--cacert={}", file("authority.crt"))];
         assert!(!etcdctl(&ask("http", &[])).await.0, "plain on {port}");
         assert!(!etcdctl(&ask("https", &trust)).await.0, "without a certificate on {port}");
-        // Skip the client request at the peer port. With TLS, that port speaks only etcd's peer
-        // protocol.
+        // The request below presents a certificate and must succeed, so send it only to the client
+        // port. With TLS, the peer port speaks only etcd's peer protocol.
         if port != sites[1].client {
             continue;
         }
@@ -215,7 +215,7 @@ async fn token_file_must_be_private() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_host_waits_for_seed_that_is_not_up_yet() {
-    // Run the first host once to create a token.
+    // Start the first host only to create a token, and then stop it again.
     let (first, handle) = founder().await;
     let made = token(&handle, HOUR, 1).await;
     stop_all([handle]).await;

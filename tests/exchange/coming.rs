@@ -22,7 +22,7 @@ fn end(agent: &mut Agent, signal: Signal) {
     assert!(agent.process.stop(signal).is_some(), "the agent does not exit: {}", agent.log());
 }
 
-/// When a resource of `lb1` entered its current state.
+/// Returns the time at which the resource `id` on `lb1` entered its current state.
 fn since(site: &Site, id: &str) -> serde_json::Value {
     let resources = site.status("lb1", "resources");
     let all = resources.as_array().expect("lb1 runs");

@@ -20,7 +20,7 @@ pub(super) fn exports(names: &[&str]) -> String {
     }
 }
 
-/// Collects the files of all hosts, and lists their names in another file.
+/// A graph that collects the files of all hosts, and writes the names of these files to `DIR/list`.
 pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: here\n    path: \
     DIR/here/\n    state: exists\ncollect:\n- rule: list\n  kind: file\n  final: false\n  \
     within: DIR/\n  gather:\n    kind: file\n    name: list\n    path: DIR/list\n    \
@@ -58,7 +58,8 @@ impl Site {
         Agent::start_with(self.folder.path(), &self.etcd, "web1", &exports(names), flags)
     }
 
-    /// `web1` publishes these exports. When `lb1` has them, `web1` is killed.
+    /// Starts `web1` with one export for each of `names`. Waits until `lb1` has collected the
+    /// exports, and then kills `web1`.
     fn ran(&self, names: &[&str]) {
         let web1 = self.web1(names, &[]);
         self.lists(names);
@@ -77,7 +78,7 @@ impl Site {
         }
     }
 
-    /// Key and revision of everything that `web1` has in the store, except its status.
+    /// Lists all keys that `web1` has in the store, except its status, each with its revision.
     fn keys(&self) -> Vec<(String, i64)> {
         let mut all = Vec::new();
         for prefix in ["/quorate/1/x/", "/quorate/1/xo/web1", "/quorate/1/s/web1"] {
@@ -111,7 +112,8 @@ impl Site {
         self.seen.forget();
     }
 
-    /// The numbers of presence changes and of export changes received since the last `forget`.
+    /// Counts the changes that were received since the last call to `forget`. The first count is
+    /// for presence records, the second for exports.
     fn received(&self) -> [usize; 2] {
         let files =
             self.seen.received_below(&keys::slot_prefix(&ExportTopic::new("default", "file")));
@@ -119,7 +121,7 @@ impl Site {
         [self.seen.received_below(&keys::presence_prefix()), files + closing]
     }
 
-    /// A field in the status of `name`.
+    /// Returns the field `key` from the status of the host `name`.
     pub(super) fn status(&self, name: &str, key: &str) -> serde_json::Value {
         let out = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["status", "--json", "--prefix"])

@@ -36,7 +36,7 @@ fn host_without_etcd_is_a_client_and_says_what_to_install() {
     healthy(&[&first, &agent], 1);
 }
 
-/// The program at `QUORATE_ETCD` has to exist, answer, and be new enough.
+/// The etcd program that `QUORATE_ETCD` names must exist, print its version, and be new enough.
 #[test]
 fn named_etcd_must_exist_answer_and_support_learners() {
     let host = Host::new("h1");

@@ -18,10 +18,11 @@ use crate::support::etcd::etcd;
 use crate::support::process::Process;
 use crate::support::{LONG, PROGRAM, wait_with};
 
-/// The addresses of the cluster whose state is archived in `tests/compat`.
+/// `tests/compat` holds a state directory from an older version. These flags repeat the URLs that
+/// its agent used.
 const ADDRESSES: [&str; 4] =
     ["--client-urls", "http://127.77.0.1:23790", "--server-urls", "http://127.77.0.1:23800"];
-/// The directory of the files that the stored graph manages.
+/// The graph in the sample from `tests/compat` manages files in this directory.
 const FILES: &str = "/tmp/quorate-compat";
 
 fn unpack(folder: &Path) {
@@ -174,7 +175,8 @@ fn offered(help: &str) -> BTreeSet<&str> {
     found
 }
 
-/// A program of another project, written against the library of commit 1ad41e5.
+/// A sample program that uses quorate as a library. It was written for the API at commit 1ad41e5,
+/// and must still build.
 mod library {
     include!("../compat/library.rs.txt");
 

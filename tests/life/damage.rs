@@ -1,4 +1,4 @@
-//! Members whose data is missing, truncated, overwritten, or copied from another member.
+//! Tests with members whose data is missing, truncated, overwritten, or copied from another member.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;

@@ -139,7 +139,8 @@ fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let mut third = h3.start(&[&h1]);
     third.role(LONG, "learner");
     let lines = first.log().lines().count();
-    // If h1 flooded its log, it would write ten lines a second.
+    // Check that h1 does not flood its log. Two seconds are enough to tell, because a flood would
+    // add ten lines a second.
     std::thread::sleep(Duration::from_secs(2));
     let more = first.log().lines().count() - lines;
     assert!(more <= 3, "{more} lines in 2 s: {}", first.log());

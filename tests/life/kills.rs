@@ -14,7 +14,7 @@ use nix::sys::signal::Signal;
 use crate::support::host::{Host, healthy, insist, numbers};
 use crate::support::{Agent, LONG, wait_with};
 
-/// The operation that the kill interrupts.
+/// The cluster operation during which the test kills an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum During {
     Founding,
@@ -30,7 +30,8 @@ struct Moment {
     after: Duration,
 }
 
-/// Computes the n-th kill moment with splitmix64, without computing the earlier moments.
+/// Chooses which agent the test case `n` kills, and when. The delay is pseudo-random (splitmix64),
+/// but depends only on `n`.
 fn moment(n: usize) -> Moment {
     let dice = |within: Range<u64>| {
         let mut mixed = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -88,7 +89,7 @@ impl Site {
         usize::from(status["cluster"]["leader"] == "h2")
     }
 
-    /// The third host joins or leaves. Meanwhile one host is killed and started again.
+    /// Makes h3 join or leave, as `moment` says. Meanwhile, kills one agent and starts it again.
     fn goes(&mut self, moment: Moment) {
         let victim = if moment.decider { self.decider() } else { 2 };
         match moment.during {

@@ -15,7 +15,8 @@ fn position(hosts: &[Host], name: &str) -> usize {
     hosts.iter().position(|host| host.name == name).expect("one of the hosts")
 }
 
-/// `cargo xtask bench cluster --rows A7 --rounds 100` measures how long writes pause.
+/// This test checks only an upper limit. To measure how long writes pause, run
+/// `cargo xtask bench cluster --rows A7 --rounds 100`.
 #[test]
 fn writes_resume_within_3_seconds_after_leader_fails() {
     for freezes in [false, true] {
@@ -60,8 +61,8 @@ fn dead_voter_keeps_its_place_without_a_spare() {
         voters(s) == 2 && s["cluster"]["quorum"] == true && s["role"] == "voter"
     };
     agents[0].until(LONG, dead);
-    // Wait longer than the lease of the host name. A voter counts as dead only after this lease
-    // expires.
+    // Each agent reserves its host name with an etcd lease. A voter counts as dead only after this
+    // lease has expired, so wait longer than that.
     wait_with(LONG, String::new, || {
         (killed.elapsed() > Duration::from_secs(10 + REPLACED)).then_some(())
     });

@@ -12,8 +12,8 @@ use nix::sys::signal::Signal;
 use crate::support::host::{Host, numbers};
 use crate::support::{Agent, LONG, PROGRAM, wait_with};
 
-/// A graph with a purged directory. The agent removes everything in it except managed and collected
-/// files.
+/// A graph that sets `purge: true` on a directory. The agent removes everything from that directory
+/// except managed and collected files.
 const GRAPH: &str = "graph: g\nresources:\n  file:\n  - name: DIR/here/\n    state: exists\n    \
     recurse: true\n    purge: true\n  - name: DIR/here/own\n    content: own\n  - name: \
     \"@@self\"\n    path: /x/self\n    content: self\n";
@@ -51,8 +51,8 @@ enum Wrong {
     AllMissing,
 }
 
-/// The host that is started with wrong options. It collects a file from a second host, if there is
-/// one.
+/// The host under test, whose agent is restarted with missing, changed or added command line
+/// options. In some cases, it collects a file from a second host.
 struct Site {
     host: Host,
     words: Vec<String>,

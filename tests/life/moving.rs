@@ -103,8 +103,8 @@ fn member_removed_while_away_rejoins_in_same_process() {
     healthy(&agents.iter().collect::<Vec<_>>(), 3);
 }
 
-/// Upgrades from `QUORATE_ETCD` to `QUORATE_ETCD_NEXT`. Without the second variable, every member
-/// restarts with the same version.
+/// Upgrades from the etcd program in the variable `QUORATE_ETCD` to the one in `QUORATE_ETCD_NEXT`.
+/// Without the second variable, every member restarts with the same version.
 #[test]
 fn rolling_etcd_upgrade_loses_no_write() {
     let next = std::env::var_os("QUORATE_ETCD_NEXT").map_or_else(etcd, PathBuf::from);

@@ -40,11 +40,11 @@ const DECIDER: [&str; 7] = [
 /// The time limit for recovery after the last kill: 15 s plus `--dead-after`.
 const CONVERGED: Duration = Duration::from_secs(15 + 3);
 
-/// The numbers of the test cases to run. Each number selects one step of [`JOINER`] and one step of
+/// Returns the IDs of the test cases to run. Each ID selects one step of [`JOINER`] and one step of
 /// [`DECIDER`].
 fn wanted() -> Vec<usize> {
-    // By default, run one case for each step of the controller. Each of these cases uses a
-    // different step of the joining host.
+    // By default, run one case for each entry of `DECIDER`. Pair each with a different entry of
+    // `JOINER`.
     let usual = || (0..DECIDER.len()).map(|n| (n + 2) * DECIDER.len() + n).collect();
     numbers("QUORATE_PAIRS", usual)
 }

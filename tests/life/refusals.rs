@@ -158,7 +158,7 @@ fn port_in_use_is_rejected_with_its_owner() {
     assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
 }
 
-/// Covers both a new host and an existing member.
+/// The agent must reject the port both on a new host and on an existing member.
 #[test]
 fn metrics_port_in_use_is_rejected_before_state_changes() {
     let host = Host::new("h1");

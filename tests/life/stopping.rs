@@ -260,7 +260,7 @@ fn etcd_survives_ctrl_c_until_leadership_has_moved() {
     assert!(others[0].try_status().is_some_and(|s| voters(&s) == 2));
 }
 
-/// Only debug builds read `QUORATE_FAULT`.
+/// The test makes a task panic by setting `QUORATE_FAULT`. Only debug builds read this variable.
 #[test]
 fn agent_names_a_crashed_task_and_shuts_down() {
     let host = Host::new("h1");

@@ -28,10 +28,10 @@ use super::world::{Luck, World};
 
 /// The desired cluster size, which the first host sets.
 pub(crate) const IDEAL: u16 = 3;
-/// How long a stopped host counts as away, in seconds.
+/// The duration of the absence that a stopping agent announces to the cluster, in seconds.
 const AWAY: u64 = 30;
 
-/// An agent process from its start to its end.
+/// A simulated agent process. Each restart creates a new one.
 pub(crate) struct Agent {
     pub(crate) born: u64,
     membership: Membership,
@@ -45,9 +45,10 @@ pub(crate) struct Agent {
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
     ladder: Option<Leave>,
-    /// When the agent planned its shutdown, and whether it planned to leave the cluster.
+    /// The time at which the agent made its shutdown plan, and whether the plan is to leave the
+    /// cluster.
     plan: Option<(u64, bool)>,
-    /// Whether the agent was asked to stop during a period without faults.
+    /// Whether there had been no fault for a while when the agent was asked to stop.
     pub(crate) calm: bool,
     /// Whether the agent no longer acts as controller and no longer refreshes its name claim.
     ceased: bool,
@@ -85,9 +86,8 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // Make `judge_plan` skip the agents that are shutting down right now. That function checks
-        // a prediction of whether their hosts will leave the cluster. Starting a new agent can make
-        // such a prediction wrong.
+        // A new agent can change whether a stopping host leaves the cluster. Record the time, so
+        // that `judge_plan` does not check the plans that were made before now.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,
@@ -110,7 +110,7 @@ impl World {
         self.hosts[i].agent = Some(agent);
     }
 
-    /// Sends an event to the membership machine and runs the resulting commands.
+    /// Feeds an event to the agent's [`Membership`] state machine, and runs the resulting commands.
     fn tell(&mut self, i: usize, agent: &mut Agent, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
@@ -134,7 +134,7 @@ impl World {
                 agent.role = role;
                 return None;
             }
-            // These commands need the cluster. They finish when the cluster answers.
+            // These commands wait for an answer from the cluster, so they produce no event yet.
             Command::Seek | Command::Offer { .. } | Command::GiveUp(_) => return None,
             Command::Tell(..) | Command::UseOwn => return None,
             Command::Found => {
@@ -501,8 +501,8 @@ impl World {
         }
     }
 
-    /// Inspects the cluster for an agent that is shutting down. Also records whether the agent
-    /// plans to leave the cluster. A real agent would announce this plan.
+    /// Finds out the state of the cluster on behalf of a stopping agent. Also records whether the
+    /// agent plans to leave the cluster. A real agent would announce this plan.
     fn look_around(&mut self, i: usize, agent: &mut Agent, member: Option<u64>) -> leave::Event {
         let alone = member.is_some_and(|id| self.etcd.voters() == [id]);
         let seen = member.and_then(|id| self.see(i, id));

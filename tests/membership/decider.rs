@@ -33,7 +33,7 @@ pub(crate) struct Decider {
     pending: Option<(Pending, u64)>,
 }
 
-/// The clocks of a new controller.
+/// Creates the timers of a new controller. They track, for example, how long a voter is down.
 pub(crate) fn clocks() -> Clocks {
     let dead_after = Duration::from_millis(DEAD_AFTER);
     Clocks::new(Settings { dead_after, ideal: IDEAL, strict: false })

@@ -97,7 +97,7 @@ impl Etcd {
         self.leases.values_mut().for_each(|ends| *ends = now + TTL);
     }
 
-    /// The entries below each prefix.
+    /// Returns one list per prefix, with the entries whose keys start with that prefix.
     pub(crate) fn read(&self, prefixes: &[String]) -> Vec<Vec<Entry>> {
         prefixes.iter().map(|prefix| self.range(prefix)).collect()
     }

@@ -27,8 +27,8 @@ const TROUBLE: u64 = 300_000;
 const END: u64 = 600_000;
 /// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;
-/// The lag of a member that has no data, in log entries. A learner with this lag cannot be
-/// promoted.
+/// The initial length of the simulated Raft log. A new learner lags by at least this many entries,
+/// which is too much for a promotion.
 const LOG: u64 = 10_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -55,7 +55,7 @@ pub(crate) struct Folder {
     pub(crate) member: Option<u64>,
     /// The member whose etcd data is in the directory.
     pub(crate) data: Option<u64>,
-    /// The peer URLs of the members when this host joined.
+    /// The peer URLs of all members. The list was saved when this host joined the cluster.
     pub(crate) list: Vec<String>,
 }
 
@@ -117,7 +117,11 @@ pub(crate) struct World {
     pub(crate) changes: u64,
     /// How many times an agent's plan for leaving the cluster was compared with the actual result.
     pub(crate) plans: u64,
-    /// The time of the last lost request or answer, full disk, or agent start.
+    /// The last time at which one of these events happened:
+    ///
+    /// - A request or its answer was lost.
+    /// - A disk was full.
+    /// - An agent started.
     ///
     /// When an agent begins to shut down, the simulation predicts whether its host will leave the
     /// cluster. If one of these events follows, the prediction may be wrong and is not checked.
@@ -221,8 +225,8 @@ impl World {
         })
     }
 
-    /// The time since which the host's agent and etcd have both been running. Returns a time far in
-    /// the future if either is not running.
+    /// Returns the moment from which both the host's agent and its etcd have been running. Returns
+    /// a time far in the future if either is not running.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {
@@ -231,7 +235,7 @@ impl World {
         }
     }
 
-    /// The members whose etcd is up in the network partition `group`.
+    /// Returns the running members on one side of a network partition. `group` selects the side.
     fn serving(&self, group: u64) -> impl Iterator<Item = u64> {
         let here = (0..self.hosts.len()).filter(move |i| self.hosts[*i].group == group);
         here.filter(|i| self.runs(*i))
@@ -239,7 +243,7 @@ impl World {
             .filter(|id| self.etcd.member(*id).is_some())
     }
 
-    /// The number of voters whose etcd is up in the network partition `group`.
+    /// Counts the running voters on one side of a network partition. `group` selects the side.
     fn votes(&self, group: u64) -> usize {
         self.serving(group).filter(|id| self.etcd.member(*id).is_some_and(|m| !m.learner)).count()
     }
@@ -294,7 +298,8 @@ impl World {
         self.note(format_args!("{leader} leads"));
     }
 
-    /// The status of a member, as seen by the hosts in this group.
+    /// Asks `member` for its status, from the side `group` of a network partition. Returns `None`
+    /// if the member is down or on the other side.
     pub(crate) fn probe(&self, group: u64, member: u64) -> Option<MemberStatus> {
         let host = self.host_of(member)?;
         if self.hosts[host].group != group || !self.runs(host) {
@@ -321,8 +326,8 @@ impl World {
         child.is_some_and(|child| child.caught_up_at <= self.now)
     }
 
-    /// Decides the fate of a request from a host to the cluster. `None` if the host cannot reach
-    /// the leader.
+    /// Decides at random whether a request from host `i` succeeds, is lost, or gets no answer.
+    /// Returns `None` if the host cannot reach the leader.
     pub(crate) fn ask(&mut self, i: usize) -> Option<Luck> {
         if !self.led(i) {
             return None;
@@ -356,8 +361,8 @@ impl World {
         self.hosts[i].child = Some(child);
     }
 
-    /// Advances an etcd process. The process may become ready, or it may exit because its member
-    /// was removed.
+    /// Simulates one tick of the etcd process on host `i`. The process may become ready, or it may
+    /// exit because its member was removed.
     fn run_child(&mut self, i: usize) {
         let Some(child) = &self.hosts[i].child else { return };
         if child.ready_at > self.now || child.frozen_until > self.now {
@@ -480,8 +485,8 @@ impl World {
                 return;
             }
         }
-        // Every fault except a new partition gets here. End the current partition, so that no
-        // partition lasts for ever.
+        // Any other kind of fault also ends the current network partition, so that no partition
+        // lasts for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 
@@ -550,7 +555,7 @@ impl World {
         }
     }
 
-    /// The desired size.
+    /// Returns how many voters the cluster should have.
     pub(crate) fn desired(&self) -> usize {
         let entry = self.etcd.get(&keys::size());
         let size = entry.and_then(|e| keys::read::<SizeRecord>(&e.value));

@@ -54,7 +54,7 @@ pub(crate) struct Agent {
     pub(crate) converged: Option<u64>,
 }
 
-/// The requests of an agent to the store.
+/// The writes that an agent wants to send to the store.
 pub(crate) struct Wish {
     pub(crate) txns: Vec<Txn>,
     /// The presence record to write. The record needs a lease, and is written with the last

@@ -45,7 +45,7 @@ struct Host {
     /// The version of the host's graph file.
     version: u64,
     agent: Option<Agent>,
-    /// The sequence number of the host's current agent. Events for earlier agents are dropped.
+    /// Increases with each new agent on this host. Events for earlier agents are dropped.
     boot: u64,
     /// The sequence number of the host's current connection. Events for earlier connections are
     /// dropped.
@@ -55,7 +55,7 @@ struct Host {
     /// earlier.
     arrival: u64,
     refreshed: u64,
-    /// Whether there may be something to write to the store.
+    /// Set when the agent must check whether it has anything to publish to the store.
     unwritten: bool,
     cancelled: Vec<RunId>,
 }
@@ -84,8 +84,8 @@ pub(crate) struct World {
     now: u64,
     store: Store,
     hosts: Vec<Host>,
-    /// Time and number of each planned event. Events with the same time run in the order of their
-    /// numbers.
+    /// The time and the sequence number of each planned event. Events with the same time run in the
+    /// order of their sequence numbers.
     agenda: BinaryHeap<Reverse<(u64, u64)>>,
     happenings: BTreeMap<u64, (usize, u64, Happening)>,
     count: u64,

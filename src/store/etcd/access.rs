@@ -24,22 +24,23 @@ struct Inner {
     client: Option<Credentials>,
     host: Option<Credentials>,
     alias: Option<(String, String)>,
-    /// A cache of configured endpoints by URL, with their creation times. A host reconnects often
-    /// while it waits for its cluster. Without the cache, the host would spend more time on parsing
-    /// certificates than on the failed connections.
+    /// Caches the connection settings for each URL, with their creation time. A host reconnects
+    /// often while it waits for its cluster. Without the cache, the host would spend more time on
+    /// parsing certificates than on the failed connections.
     prepared: HashMap<String, (Endpoint, Instant)>,
 }
 
 /// The trusted CA, and a certificate with its key, all in PEM form.
 pub(crate) type Credentials = (String, Option<(String, Zeroizing<String>)>);
 
-/// Credentials for another program on this host.
+/// A copy of the agent's etcd credentials. A `quorate` command on the same host uses them to
+/// connect to the store.
 pub(crate) struct Exported {
-    /// The values of the last call to [`Access::set_tls`].
+    /// The trusted CA and the client certificate with its key, as passed to [`Access::set_tls`].
     pub(crate) tls: Option<Credentials>,
     /// The name of a user and its password.
     pub(crate) user: Option<(String, Zeroizing<String>)>,
-    /// The arguments of the last call to [`Access::set_alias`].
+    /// A server's URL, and the host name to expect in its certificate. See [`Access::set_alias`].
     pub(crate) alias: Option<(String, String)>,
 }
 
@@ -74,7 +75,8 @@ impl Access {
         Arc::new(Access { user, ..Access::default() })
     }
 
-    /// Sets the trusted CA, and the certificate and key to present. All are in PEM form.
+    /// Sets the CA to trust and, with `own`, the client certificate and its key. All are in PEM
+    /// form.
     pub fn set_tls(&self, authority: &str, own: Option<(&str, &str)>) {
         let options = TlsOptions::new().ca_certificate(Certificate::from_pem(authority));
         let options = match own {

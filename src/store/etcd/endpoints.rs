@@ -83,7 +83,7 @@ struct Inner {
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
-    /// A URL that the first call uses directly, without searching for a working member.
+    /// If set, the next request to etcd goes to this URL, without a search for a working member.
     preferred: Option<String>,
     /// The start time of the current search for a working member. `None` if no search is going on.
     searching_since: Option<Instant>,
@@ -99,7 +99,7 @@ pub struct Endpoints {
     changed: Notify,
     /// Held during a search for a working member. Other callers wait for the result of that search.
     choosing: tokio::sync::Mutex<()>,
-    /// Whether agents run the etcd processes.
+    /// True if quorate agents run the etcd servers, false for an external etcd cluster.
     run_by_agents: bool,
     access: Arc<Access>,
 }
@@ -157,7 +157,7 @@ impl Endpoints {
         Some(inner.active.insert(bound).clone())
     }
 
-    /// Whether agents run the etcd processes.
+    /// Returns true if quorate agents run the etcd servers, false for an external etcd cluster.
     pub(crate) fn are_run_by_agents(&self) -> bool {
         self.run_by_agents
     }
@@ -174,7 +174,7 @@ impl Endpoints {
         inner.foreign.clone().filter(|(url, _)| inner.urls.contains(url))
     }
 
-    /// Accepts only answers from this cluster from now on.
+    /// From now on, accepts answers only from the cluster with the given ID.
     pub fn bind(&self, cluster: u64) {
         let mut inner = self.guard();
         inner.expected = Some(cluster);
@@ -204,7 +204,7 @@ impl Endpoints {
         self.set(urls);
     }
 
-    /// Stops using this channel. Does nothing if it was replaced already.
+    /// Stops using the connection `bound`. Does nothing if another connection has replaced it.
     pub fn fail(&self, bound: &Bound) {
         let mut inner = self.guard();
         if inner.active.as_ref().is_some_and(|a| a.serial == bound.serial) {

@@ -39,8 +39,8 @@ const MAX_PAGE: i64 = 4_000;
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
-/// The target size of a page in bytes. The sizes of the entries on one page determine how many
-/// entries are requested for the next page.
+/// Large ranges of keys are read in pages. This is the target size of a page in bytes. The sizes of
+/// the entries on one page determine how many entries are requested for the next page.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than the time needed to detect a failed
 /// leader and elect a new one.
@@ -67,7 +67,7 @@ pub struct EtcdStore {
     ready: Option<watch::Receiver<bool>>,
 }
 
-/// The failure of one attempt, classified by whether another endpoint could succeed.
+/// Why one attempt at an etcd request failed. The variant says whether to try another endpoint.
 pub(crate) enum Failure {
     /// This endpoint does not work now, but another endpoint might work.
     Switch(String),
@@ -344,8 +344,8 @@ impl Store for EtcdStore {
 
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.call(|mut client: Client| async move {
-            // Opening the keep-alive stream renews the lease once and waits for the answer. The
-            // library hides that answer's header, so return `None` as the header.
+            // `lease_keep_alive` renews the lease once and waits for etcd's answer. The library
+            // hides that answer's header, so return `None` as the header.
             client.lease_keep_alive(lease.0).await?;
             Ok((None, ()))
         })

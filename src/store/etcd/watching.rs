@@ -1,4 +1,5 @@
-//! Watches one etcd endpoint and forwards complete revisions in order.
+//! Runs a watch on one etcd endpoint and passes the changes to the caller, in order. The changes of
+//! one revision are always passed on together.
 //!
 //! After an error, the watch ends. The caller must catch up with a new read, since only the caller
 //! knows which changes it has received.

@@ -22,7 +22,7 @@ use crate::yaml::program::{checks, resource};
 use crate::yaml::tree::node::{Data, Entry};
 use crate::yaml::tree::parser;
 
-/// The difference between two versions of a text.
+/// The difference between two versions of a graph file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
     /// The new versions of the changed resources.
@@ -68,8 +68,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // Check the fields of the changed resources by building them. The other resources passed this
-    // check earlier: this function gets here only if the old text had no errors or warnings.
+    // Build the changed resources to check their fields. The other resources passed this check
+    // earlier: this line is reached only if the old text had no errors or warnings.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {
@@ -81,8 +81,8 @@ pub(crate) fn edit_with(
 }
 
 impl Edit {
-    /// Applies the edit to the program. Also updates `seams`, which records where each resource
-    /// starts in the text.
+    /// Updates `program`, the parsed graph file, to match the new text. Also updates `seams`, which
+    /// records where each resource starts in the text.
     pub fn apply(self, program: &mut Program, seams: &mut Seams) {
         let Edit { resources, replaced, starts, values, shift, .. } = self;
         let (first, count) = (replaced.start, resources.len());
@@ -132,12 +132,13 @@ fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) ->
     old.iter().zip(new).all(|(old, new)| kept(old) == kept(new))
 }
 
-/// The range in which two texts differ, widened at both ends to whole resources.
+/// The part of a graph file that must be parsed again after an edit. It covers all changed bytes,
+/// and consists of whole resources.
 struct Cut<'a> {
     list: &'a List,
     replaced: Range<usize>,
     old: Range<usize>,
-    /// The content of the range in the new text.
+    /// The part to parse again, as it appears in the edited file.
     text: &'a str,
     /// Two lines that stand for `resources:` and for the key of the kind, such as `file:`. They are
     /// put in front of `text` before parsing.
@@ -226,7 +227,7 @@ impl<'a> Cut<'a> {
     }
 }
 
-/// The size of the pieces that are compared at once, in bytes.
+/// Two texts are compared in chunks of this many bytes, which is faster than byte by byte.
 const PIECE: usize = 4096;
 
 /// The number of equal bytes at the start of both texts.

@@ -37,20 +37,20 @@ pub struct Piece<'a> {
     lines: usize,
     /// The list that contains the first entry of the piece. `None` for the first piece.
     above: Option<KeyPath<'a>>,
-    /// The list that continues in the next piece. `None` for the last piece.
+    /// The YAML list that is cut at the end of this piece. `None` for the last piece.
     below: Option<KeyPath<'a>>,
 }
 
-/// The result of parsing one piece.
+/// The result of parsing one [`Piece`] of a graph file.
 #[derive(Debug)]
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level keys in the piece's own text. The field `kinds` holds the keys below
-    /// `resources`, such as `file`. Keys that were only prepended for parsing are in neither list.
+    /// The top-level keys in the parsed [`Piece`]. The field `kinds` holds the keys below
+    /// `resources`, such as `file`. Both lists omit the keys that [`KeyPath::heading`] added.
     keys: Vec<String>,
     kinds: Vec<String>,
-    /// Whether the piece starts inside a list of resources.
+    /// Whether the parsed [`Piece`] starts inside a list of resources.
     goes_on: bool,
 }
 
@@ -82,7 +82,8 @@ pub fn cut(text: &str, size: usize) -> Option<Vec<Piece<'_>>> {
 /// indentation of the `-` before each entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KeyPath<'a> {
-    /// The resource kind and the indentation of its key. `None` for the list of edges.
+    /// The YAML key above a list of resources, such as `file`, and the indentation of that key.
+    /// `None` for the list of edges.
     kind: Option<(&'a str, usize)>,
     dash: usize,
 }
@@ -93,13 +94,14 @@ impl<'a> KeyPath<'a> {
         std::iter::once((first, 0)).chain(self.kind)
     }
 
-    /// The parent keys of the list, one per line. They are prepended to a [`Piece`] that starts
-    /// inside the list.
+    /// Returns the parent keys, one per line, such as `resources:` and `file:`. They are prepended
+    /// to a [`Piece`] that starts in the middle of a list.
     fn heading(self) -> String {
         self.keys().map(|(key, indent)| format!("{:indent$}{key}:\n", "")).collect()
     }
 
-    /// A line with a dummy entry. It is appended to a [`Piece`] that ends inside the list.
+    /// Returns a line with a dummy list entry (`- ~`). The line is appended to a [`Piece`] that
+    /// ends in the middle of a list.
     fn ending(self) -> String {
         format!("{:1$}- ~\n", "", self.dash)
     }
@@ -139,8 +141,8 @@ impl<'a> KeyPath<'a> {
         (starts == [at] && dash == self.dash).then_some(())
     }
 
-    /// The number of YAML values in the lines from [`KeyPath::heading`]. The top-level map counts
-    /// as one, and each key-value pair counts as two.
+    /// How many YAML values [`KeyPath::heading`] adds to a piece: one for the top-level map, and
+    /// two for each key (the key and its value).
     fn values(self) -> usize {
         1 + 2 * self.keys().count()
     }
@@ -257,10 +259,10 @@ pub fn join(parts: Vec<Part>) -> Option<(Program, Seams)> {
 /// Guesses which list a line belongs to, from the indentation and keys of the preceding lines.
 #[derive(Default)]
 struct LineShape<'a> {
-    /// The top-level key of the current section.
+    /// The most recent top-level key, such as `resources` or `edges`.
     section: &'a str,
     kind: Option<(&'a str, usize)>,
-    /// The current list.
+    /// The parent keys of the YAML list that the previous line belongs to, if any.
     way: Option<KeyPath<'a>>,
 }
 

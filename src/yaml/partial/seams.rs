@@ -30,7 +30,7 @@ pub(crate) struct List {
     pub(crate) kind_indent: usize,
     /// The indentation of the dash of each entry.
     pub(crate) dash_indent: usize,
-    /// The indices of the list's resources in the program.
+    /// The range of `Program::resources` that was parsed from this YAML list.
     pub(crate) resources: Range<usize>,
     /// Whether the list is at the end of the text.
     pub(crate) is_last: bool,
@@ -46,12 +46,13 @@ impl Seams {
         Seams::found(text, document).unwrap_or_default()
     }
 
-    /// Like [`Seams::of`], but returns `None` if the text cannot be cut.
+    /// Finds where each resource starts, like [`Seams::of`]. Returns `None` if the resources cannot
+    /// be parsed separately.
     pub(crate) fn found(text: &str, document: &Document) -> Option<Seams> {
         let mut seams = Seams { values: document.root.weight.values, ..Seams::default() };
         document.is_plain.then(|| seams.add_all(text, &document.root)).flatten()?;
-        // The positions must be in ascending order. A merge key (`<<`) can break that order,
-        // because the parser moves merged entries to the end of their map.
+        // The offsets in `starts` must be in ascending order. A merge key (`<<`) can break that
+        // order, because the parser moves merged entries to the end of their map.
         seams.starts.is_sorted().then_some(seams)
     }
 

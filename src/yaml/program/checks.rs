@@ -73,7 +73,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
     }
 }
 
-/// The position of each name. Reports duplicates.
+/// Reports each resource ID that occurs twice in `specs`. Returns where the graph file first
+/// declares each ID.
 fn unique<'a>(
     specs: impl Iterator<Item = &'a ResourceSpec>,
     most: usize,
@@ -98,7 +99,7 @@ fn unique<'a>(
     seen
 }
 
-/// The position where a name is first used.
+/// Where the graph file first declares a resource with a given ID.
 struct Place {
     span: Span,
     /// Whether the resource exists only on some hosts.

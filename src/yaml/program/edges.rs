@@ -94,7 +94,8 @@ impl Reader<'_> {
         Some((ResourceId::new(kind, name), span))
     }
 
-    /// The kind, if it exists.
+    /// Returns `name` if it is a known resource kind. Otherwise reports an error and returns
+    /// `None`.
     fn kind(&self, name: String, span: Span, sink: &mut Findings) -> Option<String> {
         if self.kinds.iter().any(|kind| kind.name() == name) {
             return Some(name);

@@ -18,11 +18,11 @@ pub(crate) const KEYS: [&str; 9] =
 
 /// How many labels an export may have.
 const LABELS_MAX: usize = 32;
-/// The longest key of a label, in bytes.
+/// The maximum length of a label's key, in bytes.
 const LABEL_KEY_MAX: usize = 63;
 /// The longest value of a label, in bytes.
 const LABEL_MAX: usize = 128;
-/// The longest channel name, in bytes.
+/// The maximum length of a channel name, in bytes.
 const CHANNEL_MAX: usize = 32;
 
 /// Reads the export settings from a map. `when` defaults to `ready`.
@@ -78,7 +78,7 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
     terms
 }
 
-/// The position of `when: ready`.
+/// If the export settings contain `when: ready`, returns its position in the graph file.
 pub(crate) fn says_ready(entries: &[Entry]) -> Option<Span> {
     let is = |value: &Node| matches!(&value.data, Data::Scalar { text, .. } if text == "ready");
     let found = entries.iter().find(|one| &*one.key.text == "when" && is(&one.value));
@@ -106,7 +106,7 @@ fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     sink.add(Diagnostic::error(value.span, message).with_help(help));
 }
 
-/// Why a text is not a valid channel.
+/// Returns an error message if `text` is not a valid channel name.
 pub(crate) fn bad_channel(text: &str) -> Option<String> {
     let known = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let good = !text.is_empty() && text.len() <= CHANNEL_MAX && text.chars().all(known);
@@ -144,7 +144,7 @@ fn labels(value: &Node, terms: &mut Terms, sink: &mut Findings) {
     }
 }
 
-/// The fields that only the hosts in `to` can read.
+/// Reads the value of `seal`: the fields that are encrypted for the recipients of the export.
 fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
     let names = expect::texts("`seal`", value, sink).unwrap_or_default();
     let Data::List(items) = &value.data else { return BTreeSet::new() };
@@ -197,7 +197,8 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
         }
         (HostSelector::Names(names), Some((_, Data::List(items)))) => {
             for (name, item) in names.iter().zip(items) {
-                // An invalid pattern was already reported.
+                // If `to` has an invalid pattern, that was already reported, and `names` holds the
+                // default instead. So check only names that appear in the file.
                 let as_read = matches!(&item.data, Data::Scalar { text, .. } if text == name);
                 if as_read && HostName::parse(name).is_err() {
                     refuse(item.span, &format!("contains the pattern `{name}`"), sink);

@@ -14,7 +14,7 @@ use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::tree::syntax_errors;
 use crate::yaml::{expect, scalar};
 
-/// All accepted parameters.
+/// The keys that a resource's `meta` map accepts.
 pub(crate) const KEYS: [&str; 12] = [
     "autoedge",
     "autogroup",
@@ -122,7 +122,7 @@ impl Draft {
     }
 }
 
-/// A whole number in this range. Reports any other value.
+/// Parses `value` as a whole number within `range`. Reports an error for any other value.
 fn number(
     name: &str,
     value: &Node,

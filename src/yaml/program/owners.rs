@@ -8,26 +8,27 @@ use crate::graph::ResourceSpec;
 use crate::kind::{Aspect, Conflict, Kind, conflict};
 use crate::yaml::findings::Findings;
 
-/// A resource with its settings.
+/// A resource that manages a file or a store key, and the properties that it sets there.
 struct Owner<'a> {
     spec: &'a ResourceSpec,
     aspects: Vec<Aspect>,
 }
 
-/// Resources that manage one object.
+/// All resources that manage the same file or store key.
 #[derive(Default)]
 struct Owners<'a> {
-    /// Resources that manage the object as a whole.
+    /// The resources that manage the whole file or key, as opposed to a single line.
     whole: Vec<Owner<'a>>,
-    /// Resources that each manage one line of the file. The map key is the text of the line.
+    /// The resources that manage a single line of a file, indexed by the text of that line.
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// The maximum number of entries in `Owners::whole` that a resource is compared with. The limit
-/// keeps the conflict check fast when many resources manage the same object, such as a file.
+/// Limits the conflict check when many resources manage the same whole file or store key. Each
+/// resource is compared with at most this many of them, which keeps the check fast.
 const COMPARED_MAX: usize = 20;
 
-/// Reports conflicts and duplicates.
+/// Reports resources that manage the same file or store key, if they contradict or duplicate each
+/// other.
 pub(crate) fn check<'a>(
     kinds: &[&Kind],
     resources: impl Iterator<Item = &'a ResourceSpec>,

@@ -118,7 +118,8 @@ fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool 
     false
 }
 
-/// Whether the field has the same type as the sent value. Reports an error if the types differ.
+/// Whether `field` has the type of the value that it receives from `sender`. Reports an error if
+/// the types differ.
 fn fits(kind: &Kind, field: &FieldDef, sender: &Sender<'_>, sink: &mut Findings) -> bool {
     let (sent, span) = &sender.key;
     if field.ty == sent.ty {

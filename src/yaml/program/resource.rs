@@ -66,7 +66,7 @@ pub(crate) fn read(
 ) {
     let subject = format!("a resource of kind `{}`", kind.name());
     let Some(entries) = expect::map(item, &subject, "with a `name`", sink) else { return };
-    // Usually, all keys except the name are fields.
+    // Reserve space for the fields. Usually, every key except `name` is a field.
     let room = entries.len().saturating_sub(1);
     let (fields, field_spans) = (Fields::with_room(room), Vec::with_capacity(room));
     let mut draft = Draft { fields, field_spans, ..Draft::default() };
@@ -136,7 +136,7 @@ struct Draft {
     hidden: Option<(bool, Span)>,
     exported: Option<(bool, Span)>,
     terms: Option<Terms>,
-    /// The position of `when: ready`.
+    /// Where the graph file says `when: ready` in the resource's export settings, if it does.
     ready: Option<Span>,
     hosts: Option<HostSelector>,
     fields: Fields,

@@ -1,7 +1,7 @@
 //! Kinds, fields and meta parameters that mgmt has but quorate does not support. Messages call them
 //! "not supported yet" instead of "unknown". A test fails if a listed entry has become supported.
 
-/// Kinds that mgmt's YAML files use.
+/// Resource kinds that exist in the configuration tool mgmt, but not in quorate.
 const KINDS: [&str; 15] = [
     "augeas",
     "aws:ec2",

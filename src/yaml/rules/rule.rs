@@ -90,7 +90,7 @@ fn is_id(text: &str) -> bool {
 struct Reader<'a> {
     kinds: &'a [&'a Kind],
     lead: String,
-    /// The kinds that the rule selects, without unknown kinds.
+    /// The resource kinds that the rule selects. Unknown kind names are left out.
     of: Vec<&'a Kind>,
     sink: &'a mut Findings,
 }
@@ -493,8 +493,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reports that the rule must confine its resources to a directory. Does nothing if resources
-    /// of this kind have no path.
+    /// Reports an error because the rule does not confine its resources to a directory. Does
+    /// nothing if resources of this kind have no path.
     fn needs_directory(&mut self, rule: &FullRule, kind: &Kind) {
         let Some(place) = kind.places().first() else { return };
         let (keys, fields) = match (&rule.gather, kind.name()) {

@@ -52,10 +52,10 @@ const META: [(&str, &str, &str); 12] = [
     ("timeout", "int", "the time limit for one run, in milliseconds"),
 ];
 
-/// A number in a notation that exists in YAML 1.1 but not in 1.2.
+/// A regex for numbers such as `1_000`, which YAML 1.1 accepts but YAML 1.2 reads as strings.
 const NUMBER: &str = "^[-+]?[0-9][0-9a-fA-FxXoO_.]*$";
 
-/// The schema of a file.
+/// Returns the JSON Schema for graph files.
 pub fn schema() -> Value {
     schema_with(kind::all())
 }

@@ -24,7 +24,8 @@ pub(super) fn hosts() -> Value {
         }, &["labels"])]})
 }
 
-/// A pattern, several patterns, or a map with one key.
+/// Returns the schema for a condition on a text. A condition is a pattern, a list of conditions, or
+/// a map with one key such as `regex` or `not`.
 pub(super) fn matcher() -> Value {
     let one = |key: &'static str| match key {
         "in" => reference("texts", "one of these texts"),

@@ -21,7 +21,7 @@ pub(crate) type MapKeys = BTreeMap<Rc<str>, Span>;
 pub(crate) struct Keys(HashSet<Rc<str>>);
 
 impl Keys {
-    /// The shared copy of this text.
+    /// Returns the interned copy of `text`. Interns a new text if there is still room.
     pub(crate) fn share(&mut self, text: &str) -> Rc<str> {
         if let Some(known) = self.0.get(text) {
             return Rc::clone(known);
@@ -34,11 +34,11 @@ impl Keys {
     }
 }
 
-/// The role of the next YAML node in a map.
+/// What the parser expects next in a YAML map.
 pub(crate) enum NextValue {
     /// A key.
     Key,
-    /// The value of this key.
+    /// The value that belongs to a key. The variant holds that key, which was just read.
     Value(Key),
     /// The value of a merge key `<<`.
     Merge,
@@ -46,8 +46,8 @@ pub(crate) enum NextValue {
     Refused,
 }
 
-/// Records a map key in `seen`, and reports a duplicate. Returns how the parser must treat the
-/// value that follows the key.
+/// Adds a key to `seen`, or reports an error if the key is already there. Returns how the parser
+/// must treat the value that follows the key.
 pub(crate) fn accept(
     text: Rc<str>,
     plain: bool,

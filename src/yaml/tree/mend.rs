@@ -13,11 +13,11 @@ pub(crate) struct Mended {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Change {
-    /// The position in the new text, in characters.
+    /// Where this change starts in the rewritten text, counted in characters.
     at: usize,
     /// The number of characters that this change removed.
     shorter: usize,
-    /// The sum of `shorter` over all changes up to and including this one.
+    /// The total number of characters removed by this change and all earlier changes.
     before: usize,
 }
 

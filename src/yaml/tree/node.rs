@@ -24,7 +24,7 @@ pub(crate) struct Weight {
 }
 
 impl Weight {
-    /// The sum of two sizes.
+    /// Adds two weights.
     pub(crate) fn and(self, other: Weight) -> Weight {
         Weight {
             values: self.values.saturating_add(other.values),
@@ -33,7 +33,7 @@ impl Weight {
     }
 }
 
-/// The content of a value.
+/// The data in a YAML node: a scalar, a list or a map.
 #[derive(Clone, Debug)]
 pub(crate) enum Data {
     Scalar {
@@ -58,7 +58,7 @@ pub(crate) struct Entry {
 /// The key of an entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Key {
-    /// The text. Equal keys share one copy.
+    /// The text of the key. Equal keys share one allocation.
     pub(crate) text: Rc<str>,
     pub(crate) span: Span,
 }

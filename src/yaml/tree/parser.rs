@@ -19,8 +19,8 @@ use crate::yaml::findings::Findings;
 /// The highest nesting depth. Valid graph files have at most seven levels.
 const DEPTH_MAX: usize = 64;
 
-/// The highest number of values in a document after its aliases were expanded. A resource has about
-/// seven values, and an edge about nine.
+/// The limit for the number of YAML values in a document, with aliases expanded. A resource has
+/// about seven values, and an edge about nine.
 pub(crate) const VALUES_MAX: usize = 4_000_000;
 
 /// The limit for the total length of all strings in a document, in bytes. An alias copies the
@@ -199,7 +199,8 @@ impl<'a> Builder<'a> {
                 let weight = Weight { values: 1, bytes: text.len() };
                 self.count(weight, span)?;
                 let plain = tag::is_plain(style, tag.as_deref(), span, self.sink);
-                // Most scalars are keys. Keep only their text, without allocating a node.
+                // Most scalars in a graph file are map keys. For a key, keep only the text, without
+                // allocating a node.
                 if anchor == 0
                     && let Some(Open { kind: OpenKind::Map { seen, key, .. }, weight: all, .. }) =
                         self.open.last_mut()

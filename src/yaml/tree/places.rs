@@ -10,7 +10,8 @@ use crate::diag::Span;
 /// that is mostly line breaks.
 pub(crate) struct Places {
     marks: Vec<Mark>,
-    /// The last requested character. The next request is usually for a character shortly after it.
+    /// The character index and the result of the last lookup. The next lookup is usually for a
+    /// character shortly after it.
     last: Cell<(usize, Mark)>,
 }
 
@@ -56,8 +57,8 @@ impl Places {
         Places { marks, last: Cell::new((0, Mark { byte: 0, line: 1, line_start: 0 })) }
     }
 
-    /// The position of the character at `index`. Characters are counted from 0. An index past the
-    /// end gives the end of the text.
+    /// Finds the byte offset and the line of the character at `index`. Characters are counted from
+    /// 0. An index past the end gives the end of the text.
     fn mark(&self, text: &str, index: usize) -> Mark {
         let last = self.marks.len().saturating_sub(1);
         let at = (index / STRIDE).min(last);

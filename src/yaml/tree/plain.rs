@@ -15,7 +15,7 @@ use saphyr_parser::{Event, ScalarStyle};
 
 use crate::diag::Span;
 
-/// Receives the events of the text in order.
+/// Receives the parser's events, such as a scalar or the start of a map, in order.
 pub(crate) trait Taker {
     /// Processes the next event and its position. Returns `None` to stop the parser.
     fn take(&mut self, event: Event<'_>, span: Span) -> Option<()>;
@@ -67,12 +67,12 @@ enum Open {
 /// The kinds of lines that may come next.
 #[derive(Clone, Copy)]
 enum Wanted {
-    /// The first entry of the document.
+    /// The next line must be the first entry of the document.
     Root,
-    /// The value for the key on the previous line, which ended with `key:`. The number is the
-    /// column of that key.
+    /// The previous line ended with `key:`, so the value for that key comes next. The number is the
+    /// column of the key.
     Below(usize),
-    /// Another entry of an open list or map.
+    /// The next line may continue any list or map that has not ended yet.
     More,
 }
 
@@ -232,7 +232,8 @@ fn single(text: &str) -> Option<&str> {
     inside.bytes().all(|byte| is_shown(byte) && byte != b'\'').then_some(inside)
 }
 
-/// The content of a text in double quotes.
+/// Strips the double quotes from a string and resolves its escape sequences. Returns `None` if the
+/// string needs the full YAML parser.
 fn double(text: &str) -> Option<Cow<'_, str>> {
     let inside = text.strip_prefix('"').filter(|rest| !rest.is_empty())?.strip_suffix('"')?;
     if inside.bytes().all(|byte| is_shown(byte) && !b"\"\\".contains(&byte)) {

@@ -40,8 +40,8 @@ pub(crate) fn named(text: &str) -> Option<String> {
 /// Converts a parser error at `span`, with a better message if the cause is found.
 pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let plain = Diagnostic::error(span, format!("not valid YAML: {info}"));
-    // The parser may notice a mistake only on the following line. So search both the reported line
-    // and the line above it. Empty lines do not count.
+    // Sometimes the parser reports an error one line after the actual mistake. So search both the
+    // reported line and the line above it. Empty lines do not count.
     let lines = lines(text, span.line);
     let looked = lines.iter().rev().filter(|line| !line.text.trim().is_empty()).take(2);
     let looked: Vec<&Line<'_>> = looked.collect();

@@ -5,7 +5,8 @@ use saphyr_parser::{ScalarStyle, Tag};
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// Whether a scalar may have a type other than text.
+/// Whether a scalar counts as plain, so that it can stand for null, a boolean or a number. Without
+/// a tag, an unquoted scalar is plain. A tag such as `!!str` or `!!int` overrides this.
 pub(crate) fn is_plain(
     style: ScalarStyle,
     tag: Option<&Tag>,

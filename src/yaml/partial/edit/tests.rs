@@ -8,7 +8,7 @@ use proptest::test_runner::TestRunner;
 use super::*;
 use crate::yaml::parse_to_edit;
 
-/// A text and the data that was read from it.
+/// The text of a graph file, and the result of parsing it.
 struct Known {
     text: String,
     program: Program,
@@ -202,7 +202,7 @@ pub(in crate::yaml) fn text() -> impl Strategy<Value = String> {
         })
 }
 
-/// Replaces a part of a text.
+/// A strategy that generates random text edits: a position, a size and a replacement.
 pub(in crate::yaml) fn change() -> impl Strategy<Value = (Index, usize, String)> {
     let pieces = select(vec![
         "",

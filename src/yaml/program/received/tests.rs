@@ -14,7 +14,8 @@ const TABLE: &[FieldDef] = &[
     FieldDef { name: "number", ty: FieldType::Int, doc: "a number" },
 ];
 
-/// A kind that sends all its fields under the same names.
+/// A resource kind with the fields `text` and `number`. It also sends two values with these names,
+/// which other resources can receive with `recv`.
 static THING: Kind = Kind { sends: TABLE, ..Kind::new("thing", TABLE, build) };
 
 /// Sends nothing.
@@ -26,7 +27,8 @@ fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldErro
     find("noop").expect("it is a kind").build(id, &Fields::new())
 }
 
-/// A graph file with `mute[m]`, `thing[a]` and `thing[b]`, where `thing[b]` has this `recv`.
+/// Returns a graph file with three resources: `mute[m]`, `thing[a]` and `thing[b]`. The parameter
+/// becomes the value of the key `recv` in `thing[b]`.
 fn file(recv: &str) -> String {
     format!(
         "graph: g\nresources:\n  mute:\n  - name: m\n  thing:\n  - name: a\n  - name: b\n    \

@@ -1,4 +1,4 @@
-//! Compares the simple parser with the YAML parser.
+//! Checks that the fast parser for simple YAML returns the same results as the full YAML parser.
 
 use proptest::prelude::*;
 use proptest::sample::select;
