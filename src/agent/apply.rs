@@ -55,8 +55,8 @@ impl Agent {
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
-        // The agent keeps a rejected deploy and tries it again later. Forget that deploy now.
-        // Otherwise, a later attempt could succeed and replace the new deploy.
+        // Forget any deploy that was rejected earlier. Otherwise, the agent would retry the
+        // rejected deploy, and a successful retry would replace the new deploy.
         self.graph_file.forget_rejected();
         match loaded {
             Ok((source, warnings)) => {
@@ -81,7 +81,8 @@ impl Agent {
         }
     }
 
-    /// Compiles the program and runs the graph. The error says why the program does not compile.
+    /// Compiles the parsed graph file and the known exports into a graph, and runs that graph. The
+    /// error says why the file does not compile.
     async fn compile(&mut self) -> Result<(), Vec<Diagnostic>> {
         let is_new = !self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         if is_new {
@@ -110,7 +111,8 @@ impl Agent {
             tracing::debug!("{note}");
         }
         self.note_collected(view, messages, pending_removals).await;
-        // The engine must not converge while it expects further changes of the graph.
+        // Let the engine know whether exports are still missing, so that it does not report
+        // convergence too early.
         self.report_completeness().await;
         if !is_amended {
             // Some exports of the old graph may still be waiting for their resource to run. Forget
@@ -228,8 +230,8 @@ impl Agent {
     fn try_out(&self) -> Result<(), Vec<Diagnostic>> {
         let (view, overrides) = (self.exchange.tasks.exports.borrow(), &self.settings.everywhere());
         let (program, Exchange { me, site, .. }) = (self.graph_file.program(), &self.exchange);
-        // This host has not subscribed to the exports for the new rules yet. So compile with the
-        // assumption that some exports are missing.
+        // The file may have new collect rules, and this host has not subscribed to their exports
+        // yet. So compile with the assumption that some exports are missing.
         let (exports, known) = (&view.exports, KnownExports::default());
         let input = Input { program, me, site, exports, known, overrides };
         self.desired.planner.clone().step(self.executor.clock.start.elapsed(), input).map(drop)
@@ -293,7 +295,7 @@ impl Agent {
         self.exports_changed().await;
     }
 
-    /// Publishes the exports that the program declares for this host.
+    /// Publishes the resources that this host exports according to its graph file.
     fn publish_own(&mut self) {
         if self.is_undecided() {
             return;
@@ -306,7 +308,8 @@ impl Agent {
         self.exchange.follow(self.graph_file.program());
     }
 
-    /// Records the collected resources in memory and in the state directory.
+    /// Records which resources this host has collected. The records are kept in memory, and partly
+    /// in the state directory.
     async fn note_collected(
         &mut self,
         view: &ExportsView,
@@ -378,9 +381,9 @@ impl Agent {
         lacked && whole
     }
 
-    /// Triggers the resources that use `purge`, if the graph has just become complete. Pass the
-    /// result of [`Self::completes`] as `just_now`. Call this only after the engine has received
-    /// the graph.
+    /// Triggers the resources that use `purge`, if the graph has just received the last exports
+    /// that it lacked. Pass the result of [`Self::completes`] as `just_now`. Call this only after
+    /// the engine has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

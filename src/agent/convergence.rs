@@ -14,8 +14,8 @@ use crate::ident::{counted, shown};
 
 /// The convergence state that the agent last sent to the engine and to the log.
 pub(super) struct Convergence {
-    /// The last value sent in `Event::Complete`. True means that the agent has finished exchanging
-    /// exports and writing to disk.
+    /// Whether the agent has finished exchanging exports and writing to disk, as last reported to
+    /// the engine in `Event::Complete`.
     is_complete: bool,
     /// Whether the agent has logged its convergence and has been idle since then.
     is_logged: bool,
@@ -66,8 +66,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Notifies the deploy task whether all resources have run. A new deploy could break the
-    /// network, so the task tests the connection to the store after the resources have run.
+    /// Reports to the task that follows deploys whether all resources have run. A new deploy could
+    /// break the network, so that task tests the connection to the store afterwards.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();

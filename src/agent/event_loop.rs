@@ -36,7 +36,8 @@ const SITE_PATIENCE: Duration = Duration::from_secs(1);
 pub(super) struct Agent {
     pub(super) settings: Settings,
     pub(super) state_dir: Arc<Path>,
-    /// Identifies the state directory to other hosts.
+    /// A random ID that is kept in the state directory. It distinguishes this agent from another
+    /// agent with the same host name.
     pub(super) instance: String,
     pub(super) store: Arc<dyn Store>,
     pub(super) cluster: Option<watch::Receiver<ClusterStatus>>,
@@ -217,9 +218,9 @@ impl Agent {
         }
     }
 
-    /// Publishes the exports of the resources that have just started to run. Such an export must
-    /// not be published before the resource's dependencies have succeeded. The engine starts the
-    /// resource only after they have.
+    /// Publishes the exports that were waiting for their resource to start on this host. Such an
+    /// export must not be published before the resource's dependencies have succeeded. The start of
+    /// the resource proves that they have.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

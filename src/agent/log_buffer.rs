@@ -1,5 +1,5 @@
-//! Saves system calls by writing log lines in batches. Without batches, ten thousand changed files
-//! would cause ten thousand writes.
+//! Writes log lines in batches, to reduce the number of system calls. Without batches, ten thousand
+//! changed files would cause ten thousand writes.
 //!
 //! A thread buffers its lines only while it polls the agent's event loop. Outside of such a poll,
 //! each line is written directly.
@@ -64,7 +64,7 @@ impl Drop for BufferedLines {
         if let Ok(Some(lines)) = lines
             && !lines.is_empty()
         {
-            // An error means that nobody reads the log. The agent continues.
+            // Ignore a failed write: it only means that nobody reads the log.
             drop(io::stderr().write_all(&lines));
         }
     }

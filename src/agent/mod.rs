@@ -28,8 +28,7 @@ pub use settings::{
 
 pub use self::log_buffer::LogBuffer;
 
-/// The `tracing` target of the span around each run of a resource. Log filters can name this
-/// target.
+/// Each run of a resource has a `tracing` span with this target. Log filters can name the target.
 pub const RUN_TARGET: &str = "quorate::run";
 
 /// Everything succeeded.

@@ -37,7 +37,7 @@ pub struct Settings {
     pub sema: Option<u32>,
     /// The idle time after which the agent counts as converged, and whether it then exits.
     pub converged: Option<Converged>,
-    /// Exit after this time.
+    /// How long the agent may run before it exits.
     pub max_runtime: Option<Duration>,
     /// The cluster settings. `None` for a standalone agent.
     pub cluster: Option<ClusterSettings>,
@@ -61,8 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// Rewrites an error message that starts with a flag. If the flag was set through an environment
-/// variable, the variable's name replaces the flag.
+/// Replaces the flag at the start of an error message with the name of an environment variable, if
+/// the user set the flag through that variable.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;

@@ -275,9 +275,9 @@ impl RunningAgent {
     /// Runs the agent's loop, and then stops the exchange and the membership.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // A `Relay` lets any thread poll the agent's loop. A thread that has just applied a
-        // resource can then start the next one without waking another thread. Only the loop is
-        // wrapped: the shutdown below stays on this task.
+        // The agent's loop is a future, and a `Relay` lets any thread poll that future. A thread
+        // that has just applied a resource can then start the next one without waking another
+        // thread. Only the loop is wrapped: the shutdown below stays on this task.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
@@ -334,9 +334,11 @@ impl RunningAgent {
     }
 }
 
-/// Stops the exchange of exports, and then the cluster membership. After a second signal, the agent
-/// no longer waits for its exports to be withdrawn. In that case, the exports expire with their
-/// lease.
+/// Stops the tasks that exchange exports, and then the tasks that run the cluster. The channel
+/// `wanted` says whether the host also leaves the cluster.
+///
+/// After a second signal, the agent no longer waits for its exports to be withdrawn. In that case,
+/// the exports expire with their lease.
 async fn stop_services(
     exchange: ExchangeTasks,
     withdraw: bool,

@@ -28,7 +28,7 @@ pub(super) async fn report_start<T, E>(start: impl Future<Output = Result<T, E>>
     started
 }
 
-/// Reports that the agent stops.
+/// Notifies systemd that the agent is stopping.
 pub(super) fn report_stop() {
     report(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }

@@ -16,7 +16,8 @@ use crate::ident::HostName;
 /// Prefix of the directory names.
 const PREFIX: &str = "quorate-";
 
-/// Marker file. A marked directory whose lock is free can be removed.
+/// The file that marks a state directory as temporary. Another agent may remove such a directory
+/// once no process has it locked.
 const MARK: &str = "temporary";
 
 /// During a restart through exec, this environment variable passes the temporary directory to the

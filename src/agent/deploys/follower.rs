@@ -53,7 +53,7 @@ struct FollowerState {
     /// The deploys that this host must not apply again, because it lost contact with its cluster
     /// after applying them.
     abandoned: Vec<RunningDeploy>,
-    /// The last rollback that was reported to the agent.
+    /// The ID of the rolled-back deploy that this task last reported to the agent's event loop.
     rolled_back: Option<u64>,
     /// The last deploy that was sent to the agent's loop. An inner `None` means that no deploy is
     /// meant for this host.
@@ -62,7 +62,8 @@ struct FollowerState {
     wanted: Option<RunningDeploy>,
     loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
     trial: Option<BoxFuture<'static, bool>>,
-    /// When to apply the saved deploy, if the agent has no graph by then.
+    /// The time at which a starting agent stops waiting for the store, and applies the deploy from
+    /// its state directory instead. `None` once the agent has a graph or this time has passed.
     fallback: Option<Instant>,
     retry: Option<Instant>,
     /// The last logged error.
@@ -222,10 +223,10 @@ impl Follower {
              deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The return can fail, because the previous deploy may no longer compile. In that case, the
-        // agent keeps running the new deploy. If the store later answers again, the new deploy
+        // Switching back can fail, because the previous deploy may no longer compile. In that case,
+        // the agent keeps running the new deploy. If the store later answers again, the new deploy
         // works after all. So start a second trial without a time limit, which saves the new deploy
-        // once the store answers. If the return succeeds, `graph_changed` cancels this trial.
+        // once the store answers. If switching back succeeds, `graph_changed` cancels this trial.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

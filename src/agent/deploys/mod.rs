@@ -50,7 +50,7 @@ impl Prepared {
     }
 }
 
-/// The graph that the agent runs, as reported to the deploy follower.
+/// Which deploy the agent runs. The event loop reports this to the task that follows deploys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InForce {
     /// The agent has not applied any deploy since it started.
@@ -60,7 +60,8 @@ pub(super) enum InForce {
     Deploy(Option<RunningDeploy>, BTreeSet<String>),
 }
 
-/// Whether the agent is still applying a deploy that is not saved yet.
+/// Whether the resources of a new deploy have finished running. The task that follows deploys waits
+/// for them, and then checks that the host still reaches its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Activity {
     Busy,
@@ -168,9 +169,9 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Notifies the deploy task whether the agent has finished running its resources. After a new
-    /// deploy, the task waits for the resources, up to a time limit. Then the task checks that the
-    /// host still reaches its cluster.
+    /// Reports whether all resources have run. After a new deploy, the task that follows deploys
+    /// waits for this report, up to a time limit. Then the task checks that the cluster is still
+    /// reachable.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);

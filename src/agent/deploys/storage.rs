@@ -19,9 +19,9 @@ use crate::state_file::{self, Survives};
 
 /// Deploys are kept in this subdirectory of the state directory.
 const FOLDER: &str = "deploy";
-/// This file records which deploy the agent runs.
+/// The name of the file that records which deploy the agent runs.
 const RUNNING: &str = "running.json";
-/// The directory of the input files.
+/// The subdirectory for the files that come with a deploy, which its resources read as input.
 const FILES: &str = "files";
 /// A host abandons a deploy if it loses contact with its cluster after applying the deploy. It
 /// remembers this many abandoned deploys. The store keeps the same number of deploys, plus any
@@ -53,7 +53,7 @@ struct Running {
     v: u32,
     running: Option<Stored>,
     before: Option<Stored>,
-    /// The deploys that cut this host off from its cluster, the newest first.
+    /// The deploys after which this host lost contact with its cluster, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     abandoned: Vec<RunningDeploy>,
 }

@@ -12,7 +12,7 @@ use crate::store::{Store, StoreError};
 
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_secs(1);
-/// The time between two checks while resources are running.
+/// How often to check that the store still answers, while the resources of a deploy are running.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long [`passes`] waits for all resources of the deploy to finish. A limit is needed because
 /// some graphs never converge.
@@ -33,7 +33,8 @@ pub(super) async fn passes(
     loop {
         let runs_end = async {
             if activity.wait_for(|now| *now == idle).await.is_err() {
-                // The agent is stopping, so this check has no result.
+                // The agent is stopping. Wait for ever, so that the deploy neither passes nor
+                // fails.
                 std::future::pending().await
             }
         };

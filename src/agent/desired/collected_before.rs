@@ -14,7 +14,7 @@ use crate::graph::Collected;
 use crate::ident::HostName;
 use crate::state_file::{Survives, write_from_task};
 
-/// The name of the record file in the state directory.
+/// The file in the state directory that records whether this host has ever collected exports.
 const FILE: &str = "heard";
 /// The line in [`FILE`] that means: this host has collected exports of other hosts.
 const OTHERS: &str = "others";
@@ -22,12 +22,12 @@ const OTHERS: &str = "others";
 /// `--collect`.
 const RULES: &str = "--collect";
 
-/// What this host has collected since its state directory was created.
+/// Whether and how this host has collected exports since its state directory was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectedBefore {
     /// Whether this host has collected exports of other hosts.
     others: bool,
-    /// Whether this host has collected an export while running with the option `--collect`.
+    /// Whether the agent has ever run with `--collect` and collected an export during that run.
     by_option: bool,
     /// Whether the agent now runs without `--collect`.
     without_option: bool,

@@ -11,12 +11,12 @@ use crate::exchange::ExportTopic;
 use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
-/// For this long, the agent assumes that some exports are still on their way. The period begins
-/// when the agent starts, loads a new graph file, or reaches the store again. It gives the host
-/// time to read its own exports back from the store, and to learn which hosts are authenticated.
+/// How long the agent waits for more exports to arrive from the store. The wait begins when the
+/// agent starts, loads a new graph file, or reaches the store again. It gives the host time to read
+/// its own exports back from the store, and to learn which hosts are authenticated.
 const SETTLING: Duration = Duration::from_secs(5);
 
-/// How complete the exports were when the graph was made.
+/// Tracks whether the graph may still lack exports that this host has not read from the store yet.
 #[derive(Default)]
 pub(in crate::agent) struct Completeness {
     /// Topics whose exports have all been read at least once.
@@ -25,9 +25,10 @@ pub(in crate::agent) struct Completeness {
     pub(in crate::agent) taken: Option<Instant>,
     /// Whether the agent was receiving updates from the store when it last checked the exports.
     is_live: bool,
-    /// When the agent stops waiting for more exports. `None` once that time has passed.
+    /// The time at which the agent stops waiting for more exports. `None` once that time has
+    /// passed.
     pub(in crate::agent) settles_at: Option<Instant>,
-    /// Whether exports of other hosts may be missing in the graph.
+    /// True if the graph might lack some exports of other hosts.
     pub(in crate::agent) is_lacking: bool,
     /// Whether the graph has a directory with `purge`. The purge has to wait for all exports, or it
     /// would remove the files that belong to missing exports. Valid only while `is_lacking` is set.
@@ -39,7 +40,8 @@ impl Completeness {
     pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
         let live = view.state == StoreState::Live;
         if live && !self.is_live {
-            // Restart the wait, since no exports could arrive while the store was unavailable.
+            // No exports could arrive while the store was unavailable. So start the `SETTLING`
+            // period again.
             self.taken = Some(Instant::now());
         }
         self.is_live = live;
@@ -66,7 +68,8 @@ impl Completeness {
         there && wanted.is_subset(&self.known_once)
     }
 
-    /// Whether a graph made from these exports contains everything that the rules select.
+    /// Whether this host has finished reading the exports that its rules select. Only then does a
+    /// graph made from `view` contain all of them.
     pub(in crate::agent) fn is_whole(
         &mut self,
         view: &ExportsView,
@@ -77,7 +80,7 @@ impl Completeness {
         settled && self.was_read(view, interest) && (self.is_live || hears_itself())
     }
 
-    /// Whether a resource in the graph waits for more exports.
+    /// Whether a directory with `purge` is waiting, because more exports may still arrive.
     pub(in crate::agent) fn holds_up_a_purge(&self) -> bool {
         self.settles_at.is_some() && self.is_lacking && self.has_waiting_purge
     }

@@ -26,8 +26,9 @@ pub(super) struct DesiredState {
     /// Collected resources that are not applied, because a template in their collect rule failed to
     /// render.
     pub(super) template_failures: Vec<String>,
-    /// Collected resources that a restarted agent must remove if they are no longer exported. This
-    /// is a copy of the list in the state directory.
+    /// The resources that rules with `gone: remove` have collected, as saved in the state
+    /// directory. An export may be withdrawn while the agent is stopped. The saved list lets the
+    /// restarted agent remove its resource.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the connection to the store (syncing, live or stale) when the exports were
     /// read.
@@ -55,8 +56,8 @@ impl DesiredState {
         }
     }
 
-    /// Whether the agent is waiting for the remaining exports. It waits if the graph has a
-    /// directory with `purge`, or if a collect rule uses `gather`.
+    /// Whether the agent is waiting for exports that it has not read from the store yet. It waits
+    /// only if the graph has a directory with `purge`, or if a collect rule uses `gather`.
     pub(super) fn waits_for_more(&self, program: &Program) -> bool {
         let gathers = self.planner.is_unread() && completeness::gathers(program);
         self.completeness.holds_up_a_purge() || gathers
@@ -68,7 +69,7 @@ impl DesiredState {
         rules.into_iter().chain(self.completeness.settles_at).min()
     }
 
-    /// Records completed removals.
+    /// Notifies the planner that these collected resources have been removed from this host.
     pub(super) fn removed(&mut self, ids: &[ResourceId]) {
         ids.iter().for_each(|id| self.planner.removed(id));
     }

@@ -29,7 +29,8 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     pending.unwrap_or_default()
 }
 
-/// Stores the removals for the next start of the agent.
+/// Saves `pending`, the resources that rules with `gone: remove` have collected, in the state
+/// directory. The parameter `kept` holds the list that was saved last, and is updated.
 pub(in crate::agent) async fn keep(
     kept: &mut Vec<Collected>,
     pending: Vec<Collected>,

@@ -25,7 +25,7 @@ use crate::state_file::{Survives, write_from_task};
 
 /// The name of the cache file in the state directory.
 const FILE: &str = "collected.json";
-/// The shortest and the longest pause between two writes of the file.
+/// The shortest and the longest pause between two writes of the cache file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
 /// The pause after a write of the file, as a multiple of the write's duration. For example, a 5 ms
 /// write leads to a 20 s pause. The pause is clamped to the range in [`PAUSE`]. Pausing is needed
@@ -38,7 +38,7 @@ struct CacheFile {
     store: Option<u64>,
     revision: i64,
     since: u64,
-    /// The topics (channel and kind) for which the file has all exports.
+    /// The topics (channel and kind) whose exports are all in this file.
     #[serde(default)]
     slots: Vec<(String, String)>,
     exports: Vec<CachedExport>,

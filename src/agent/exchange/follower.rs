@@ -36,15 +36,15 @@ const QUEUE: usize = 16;
 /// time, the follower uses the exports that it has.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// This host's records in the store, for the publisher.
+/// What the store holds about this host. The publisher task reads this to decide what to write.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OwnRecords {
-    /// Whether all prefixes have been read and the store answers.
+    /// True if the follower has read all records of this host, and is connected to the store.
     pub(super) current: bool,
     /// How many times the connection to the store was lost.
     pub(super) losses: u64,
-    /// The newest revision seen by the watch on publisher records. Each host has one such record,
-    /// which summarizes all its exports.
+    /// The latest known revision of the publisher records. Each host has one such record, which
+    /// summarizes all its exports.
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
@@ -53,27 +53,27 @@ pub(super) struct OwnRecords {
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether the stored exports of this host agree with the checksums in its publisher record.
     pub(super) whole: bool,
-    /// The stored exports of this host, and the publisher record that summarizes them.
+    /// The exports of this host that are in the store, together with their summary record.
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// The lease for each export lifetime, keyed by the lifetime in seconds. The lifetime says how
-    /// long an export stays published after this host goes offline.
+    /// Some exports stay published for a set number of seconds after this host goes offline. This
+    /// maps each such number to its lease.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
-/// The kind of records below a followed prefix.
+/// Names a group of records that the follower watches. Each group has its own key prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Followed {
     Publishers,
     Presences,
-    /// The exports of all hosts in a topic.
+    /// The exports for one topic (channel and kind), from all hosts.
     Slot(ExportTopic),
     /// This host's own exports for one topic.
     Own(ExportTopic),
 }
 
-/// A prefix that is followed.
+/// The state of the watch on one key prefix in the store.
 struct FollowedPrefix {
     prefix: String,
     /// Identifies this subscription. An earlier subscription to the same prefix may still have
@@ -93,7 +93,7 @@ struct FollowedPrefix {
     _following: DropGuard,
 }
 
-/// A message about a followed prefix.
+/// An event from the watch on one key prefix in the store, on its way to the [`Follower`].
 pub(super) struct FollowerMessage {
     of: Followed,
     number: u64,
@@ -107,7 +107,7 @@ pub(super) struct StoreVersion {
     pub(super) revision: i64,
 }
 
-/// The follower's channels to the rest of the agent.
+/// The channels that connect the [`Follower`] task to the rest of the agent.
 pub(super) struct FollowerChannels {
     pub(super) interest: watch::Receiver<Option<Interest>>,
     pub(super) wanted: watch::Receiver<Option<Vec<WantedExport>>>,
@@ -124,13 +124,14 @@ pub(super) struct Follower {
     host: HostName,
     channels: FollowerChannels,
     roster: Roster,
-    /// This host's own records, which are followed even if no rule selects them.
+    /// This host's own records. They are watched even if no collect rule selects them.
     own: Roster,
     parts: BTreeMap<Followed, FollowedPrefix>,
     last_number: u64,
     to: mpsc::Sender<FollowerMessage>,
     interest: Option<Interest>,
-    /// Whether all prefixes that the collect rules need have been read at least once.
+    /// True once the follower has finished its first read of everything that the collect rules
+    /// need.
     started: bool,
     /// The store's identity and revision at the last time when the follower was in sync with it.
     known: Option<StoreVersion>,
@@ -142,7 +143,7 @@ pub(super) struct Follower {
     incomplete: BTreeMap<HostName, Instant>,
     /// Whether the roster (the list of live exports) has changed since the last view was sent.
     outdated: bool,
-    /// How often the connection to the store was lost.
+    /// How many times the connection to the store was lost.
     losses: u64,
 }
 
@@ -217,7 +218,7 @@ impl Follower {
         }
     }
 
-    /// Follows a prefix, unless it is already followed.
+    /// Starts to watch the records that `of` names, unless they are already watched.
     fn follow(&mut self, of: Followed) {
         if self.parts.contains_key(&of) {
             return;
@@ -259,14 +260,14 @@ impl Follower {
         self.parts.insert(of, part);
     }
 
-    /// Updates the set of decommissioned hosts from the site data.
+    /// Copies the latest list of decommissioned hosts into the roster.
     fn apply_site(&mut self) {
         let grants = Arc::clone(&self.channels.granted.borrow_and_update());
         let gone = grants.decommissioned();
         self.outdated |= self.roster.decommission(&gone);
     }
 
-    /// Follows the topics that the rules need, and no others.
+    /// Watches exactly those export topics (channel and kind) that this host's collect rules need.
     fn follow_interest(&mut self) {
         let Some(interest) = self.channels.interest.borrow_and_update().clone() else { return };
         if self.interest.as_ref() == Some(&interest) {
@@ -403,8 +404,8 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Accept the host's exports only after the initial read has finished. Before then, the
-            // missing exports may be in the store and just not read yet.
+            // Use the incomplete exports of this offline host only if all watched prefixes have
+            // been read. Until then, the missing exports may be in the store and just not read yet.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);
             }
@@ -508,7 +509,7 @@ impl Follower {
     }
 }
 
-/// The parts of a view other than its exports.
+/// New values for the status fields of an [`ExportsView`].
 struct ViewUpdate {
     state: StoreState,
     revision: i64,

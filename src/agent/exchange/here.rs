@@ -23,7 +23,7 @@ pub(in crate::agent) struct Exchange {
     pub(in crate::agent) tasks: ExchangeTasks,
     /// The latest site data: host labels, decommissioned hosts and the policy.
     sites: watch::Receiver<Arc<Site>>,
-    /// The labels, decommissioned hosts and policy that the running graph was made from.
+    /// The site data that was used to build the running graph.
     pub(in crate::agent) site: Arc<Site>,
     /// This host, with its labels.
     pub(in crate::agent) me: ThisHost,
@@ -38,14 +38,14 @@ pub(in crate::agent) struct Exchange {
     awaited: HashMap<ResourceId, usize>,
 }
 
-/// The part of the exchange that has changed.
+/// Reports to the agent's loop that exports or site data have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::agent) enum ExchangeEvent {
-    /// The exports of all hosts.
+    /// The exports of some host have changed.
     Exports,
-    /// The host labels, the policy, or the decommissioned hosts.
+    /// The site data has changed: host labels, the policy, or the list of decommissioned hosts.
     Site,
-    /// The state of this host's own exports.
+    /// The publishing status of this host's own exports has changed.
     Published,
 }
 
@@ -150,7 +150,8 @@ impl Exchange {
         });
     }
 
-    /// How many exports are delayed until a local resource starts to run.
+    /// Returns the number of exports that are waiting for their resource to start on this host.
+    /// Such an export is published only after the resource's dependencies have succeeded.
     pub(in crate::agent) fn awaited(&self) -> usize {
         self.awaited.len()
     }
@@ -184,7 +185,8 @@ impl Exchange {
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
     }
 
-    /// Whether the agent ignores the store, because the store was replaced or restored.
+    /// True if the store seems to have been replaced or restored. The agent then ignores the
+    /// exports in the store.
     pub(in crate::agent) fn distrusts_store(&self) -> bool {
         self.tasks.exports.borrow().doubt.is_some()
     }
@@ -195,7 +197,8 @@ impl Exchange {
         self.hears(&self.tasks.exports.borrow())
     }
 
-    /// Like [`Exchange::hears_all`], but for the given view.
+    /// Whether `view` has all export topics that the collect rules need, and the complete exports
+    /// of each host.
     pub(in crate::agent) fn hears(&self, view: &ExportsView) -> bool {
         let wanted = self.tasks.follower.interest.borrow().as_ref().map(Interest::slots);
         wanted.is_some_and(|slots| slots.is_subset(&view.slots)) && !view.partial

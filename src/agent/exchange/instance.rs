@@ -1,5 +1,5 @@
-//! A random ID that identifies the state directory to other hosts. Every agent has one, even a
-//! standalone agent.
+//! A random ID that distinguishes this agent from another agent with the same host name. The ID is
+//! kept in the state directory, so it survives a restart. Even a standalone agent has one.
 //!
 //! The ID is part of the record that marks this host as online. A restarted agent recognizes its
 //! own record by the ID and keeps the record, so the host does not appear offline.
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::state_file::{Survives, write_from_task};
 
-/// The file in the state directory that holds the ID.
+/// The agent's random ID is saved under this file name in the state directory.
 const FILE: &str = "exchange.json";
 
 #[derive(Serialize, Deserialize)]

@@ -24,8 +24,9 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Keeps one lease alive for each TTL in `wanted`, given in seconds. All exports with the same
-    /// TTL share that lease. Returns the time of the next refresh.
+    /// Creates and refreshes the leases of this host's exports. `wanted` lists their TTLs in
+    /// seconds, and all exports with the same TTL share one lease. Returns the time of the next
+    /// refresh.
     ///
     /// The store has one key for each lease, so that a restarted agent can find its leases. The
     /// parameter `there` lists these keys by TTL. This method:

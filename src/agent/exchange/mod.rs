@@ -41,7 +41,7 @@ pub(crate) mod site;
 
 pub(super) use self::here::{Exchange, ExchangeEvent};
 
-/// How current this host's view of the exports is.
+/// Whether this host has up-to-date exports from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum StoreState {
     /// The store has not been read completely yet. Collected resources are neither added nor
@@ -68,9 +68,9 @@ impl StoreState {
 /// The exports of all hosts, as this host sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportsView {
-    /// Whether the view is current.
+    /// Whether these exports are up to date, outdated, or still being read.
     pub state: StoreState,
-    /// The store's revision at the last change.
+    /// The revision that the store had when this view was last updated.
     pub revision: i64,
     /// All published exports in the topics that this host follows, sorted by address.
     pub exports: Exports,
@@ -83,7 +83,8 @@ pub struct ExportsView {
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,
-    /// Why the store is not trusted.
+    /// A message for the user, set if the store seems to have been replaced or restored. This view
+    /// then keeps its old exports.
     pub doubt: Option<String>,
     /// Whether this agent process has read the store at least once.
     pub known: bool,
@@ -114,8 +115,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many exports in the store are still an older version. The new version of an export is
-    /// published only when the exported resource starts to run on this host.
+    /// How many exports have an update that is not published yet, so the store still has their old
+    /// content. An update is published only when the exported resource starts to run on this host.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
@@ -126,8 +127,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// How many exports need no action now, because they are published or deliberately delayed. The
-    /// parameter `awaited` is the number of exports that wait for a local resource to start.
+    /// Counts the exports that are either published or not due yet. An export is not due while it
+    /// waits for its resource to start on this host. The parameter `awaited` is the number of these
+    /// waiting exports.
     ///
     /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {
@@ -291,7 +293,7 @@ pub async fn read_all(store: &dyn Store) -> Result<Exports, StoreError> {
     Ok(exports_of(store.ranges(&export_prefixes()).await?))
 }
 
-/// The prefixes of all keys that decide which exports are live.
+/// The key prefixes that must be read from the store to list the currently published exports.
 pub(crate) fn export_prefixes() -> [String; 4] {
     [
         names::records_prefix(),

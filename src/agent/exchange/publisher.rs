@@ -65,11 +65,12 @@ pub(super) struct Publisher {
 /// The publisher's in-memory state.
 #[derive(Default)]
 struct PublisherState {
-    /// The store's ID and revision at the last read of this host's records.
+    /// The store's cluster ID and revision, as last seen. They reveal a replaced or restored store.
     seen: (Option<u64>, i64),
     /// The lease of this host's presence record.
     lease: Option<LeaseId>,
-    /// The session of this process, once it has one.
+    /// The session ID that this agent writes into its presence record and its exports. `None` until
+    /// the agent first writes or takes over the presence record.
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
@@ -78,8 +79,8 @@ struct PublisherState {
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// The parts of large exports that the store already holds. `None` if the parts have to be
-    /// looked up.
+    /// A large export is stored in numbered chunks. This maps the digest of each such export to the
+    /// numbers of the chunks in the store. `None` if the chunks have to be looked up.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
     /// True if the store is known to hold exactly the wanted exports. A change on either side
@@ -94,11 +95,11 @@ struct PublisherState {
     /// The last time at which the publisher wrote exports, or could not write them because the
     /// encryption keys were not known yet.
     exported_at: Option<Instant>,
-    /// The value of `OwnRecords::losses` at the last call of `check_convergence`. A higher value
-    /// means that the connection was lost again, and the store may have been restored meanwhile.
+    /// How many lost connections `check_convergence` has already handled. After each further loss,
+    /// it checks the store again, because the store may have been restored meanwhile.
     losses: u64,
-    /// The time since which a changed convergence record has been waiting to be written. The next
-    /// field, `busy_since`, is the time at which the host became busy.
+    /// The moment at which this host's convergence status changed, if the change is not written
+    /// yet. The next field, `busy_since`, is the moment at which the host became busy.
     pending_since: Option<Instant>,
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
@@ -205,7 +206,8 @@ impl Publisher {
         }
     }
 
-    /// Makes the next change that is needed.
+    /// Compares this host's records in the store with the wanted state, and makes the next write
+    /// that brings them closer.
     async fn step(
         &self,
         state: &mut PublisherState,
@@ -255,7 +257,7 @@ impl Publisher {
                     Some(wanted) => self.publish(state, own, wanted, &guard, &session).await,
                     None => Ok(None),
                 };
-                // Publish the key even if publishing the exports has failed.
+                // Publish this host's public key even if publishing the exports has failed.
                 let shown = self.publish_key(state, sealer, &guard).await;
                 let lives = lives?;
                 self.check_convergence(state, own.losses).await?;
@@ -345,8 +347,8 @@ impl Publisher {
         again
     }
 
-    /// After a lost connection, checks whether the store still has the last convergence record. A
-    /// restored store may have an older record.
+    /// After a lost connection, checks that the store still has the convergence status that this
+    /// host wrote last. A restored store may have an older status, which must then be overwritten.
     async fn check_convergence(
         &self,
         state: &mut PublisherState,
@@ -389,18 +391,18 @@ impl Publisher {
                 state.busy_since = state.busy_since.or(Some(now)).filter(|_| !record.converged);
                 let has_switched = state.converged_deploy != record.deploy_id();
                 let due = match state.busy_since.filter(|_| before.converged) {
-                    // Delay the "busy" record after a new deploy. Most deploys finish within the
-                    // delay, and then only the "converged" record is written.
+                    // A new deploy has made the host busy. Delay the "busy" record: most deploys
+                    // finish within the delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // The exports are unchanged, so the cause is probably local to this host. Write
-                    // the "busy" record immediately.
+                    // No export has changed, so a local event has probably made the host busy.
+                    // Write the "busy" record immediately.
                     Some(_) if before.exports == record.exports => now,
                     // A changed export can make all hosts busy at once, and most of them converge
                     // again quickly. The delay avoids a burst of short-lived "busy" records.
                     Some(since) => since + CONVERGENCE_DELAY,
-                    // `quorate deploy` waits for this record, so it is normally written now. The
-                    // exception is a host that has just changed its exports: other hosts need time
-                    // to receive them first.
+                    // The host has converged on a new deploy. `quorate deploy` waits for this news,
+                    // so write it without delay. The exception is a host that has just changed its
+                    // exports: other hosts need time to receive them first.
                     None if has_switched && record.converged => {
                         state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
                     }
@@ -519,7 +521,8 @@ impl Publisher {
         Ok(plan(&self.host, &own, wanted, &session))
     }
 
-    /// Refreshes the leases of exports that should outlive this host by a set time.
+    /// Some exports stay published for a set time after this host goes offline. This method creates
+    /// and refreshes their leases.
     async fn keep_lifetimes(
         &self,
         state: &mut PublisherState,
@@ -610,7 +613,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Reports the state of this host's exports to the agent. The two numbers become
+    /// Sends the publishing status to the agent's loop. The two numbers become
     /// [`PublishView::exports`] and [`PublishView::stays`].
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
         self.update_view(PublishView { exports, stays, messages, retrying: false });
@@ -662,7 +665,7 @@ impl PublisherState {
             || (!own.whole && self.slots_written.iter().any(lags))
     }
 
-    /// Records the revision of these writes.
+    /// Remembers that the transaction with the operations `ops` was committed at `revision`.
     fn note(&mut self, host: &HostName, ops: &[Op], revision: i64) {
         for op in ops {
             let (key, is_put) = match op {

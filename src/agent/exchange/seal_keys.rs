@@ -1,5 +1,5 @@
-//! Follows the public keys that hosts publish for sealing (encrypting) exports. Until this host
-//! seals an export, it follows only its own key. If every host followed all keys, each new host
+//! Watches the public keys that hosts publish for sealing (encrypting) exports. Until this host
+//! seals an export, it watches only its own key. If every host watched all keys, each new host
 //! would cause an event on all other hosts.
 //!
 //! The agent keeps the last known keys while the store is unavailable.
@@ -15,12 +15,15 @@ use crate::ident::HostName;
 use crate::store::Store;
 use crate::store::follow::{FollowEvent, follow};
 
-/// The known keys. `None` until they have been read.
+/// The public encryption keys that this host has read from the store. Each field is `None` until
+/// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// The key of this host.
+    /// The set in which to look up this host's own public key. Once the field `all` is set, both
+    /// fields hold the same keys.
     pub(super) own: Option<Arc<Keys>>,
-    /// The keys of all hosts.
+    /// The public key of each host. These keys are read only once this host has an export to
+    /// encrypt.
     pub(super) all: Option<Arc<Keys>>,
 }
 

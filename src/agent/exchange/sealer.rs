@@ -23,7 +23,7 @@ use crate::store::Op;
 /// if another process keeps changing the key.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The hosts for which exports are sealed, with their keys.
+/// The hosts that may decrypt this host's exports, each with its public key if it has one.
 type Recipients = BTreeMap<HostName, Option<PublicKey>>;
 
 pub(super) struct Sealer {
@@ -56,7 +56,7 @@ impl Sealer {
         }
     }
 
-    /// Whether any export had to be sealed in the last call of `seal`.
+    /// Whether this host has encrypted exports, as of the last call of `seal`.
     pub(super) fn seals(&self) -> bool {
         self.last.is_some()
     }

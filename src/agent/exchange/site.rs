@@ -28,7 +28,8 @@ use crate::store::{Change, Entry, PREFIX, Store};
 const FILE: &str = "site.json";
 /// How long to wait before asking etcd again whether authentication is enabled.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
-/// The pause after the hosts or the policy have changed. It lets the agent combine several changes.
+/// How long to wait before updating etcd permissions after a change of the hosts, their labels or
+/// the policy. One update can then cover several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Starts a task that watches the store for the host labels, the policy, and the list of
@@ -113,7 +114,7 @@ async fn read_file(file: Option<&Path>) -> SiteRecords {
     }
 }
 
-/// Caches the labels, decommissioned hosts and policy for the next start of the agent.
+/// Writes the site data to the cache file, so that the agent can restart without the store.
 async fn write_file(file: Option<&Path>, known: &SiteRecords) {
     let (Some(file), Some(bytes)) = (file, known.keep()) else { return };
     let written = write_from_task(file, bytes, Survives::Restart);

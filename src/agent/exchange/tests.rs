@@ -20,7 +20,8 @@ use crate::spec::{CollectRule, Fields, HostSelector, Value};
 use crate::store::memory::MemoryStore;
 use crate::store::{Committed, LeaseId, Op, Snapshot, StoreError, Txn, WatchReceiver};
 
-/// The time limit for waits. It is longer than the lease of a host's presence record.
+/// How long a test waits for an expected state. This is longer than the lease of a host's presence
+/// record.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A store that can become unavailable for all its users.
@@ -34,7 +35,8 @@ struct Switched {
     tried: Mutex<Vec<Txn>>,
     /// All prefixes that were read. A prefix is marked with `*` if it was read without values.
     read: Mutex<Vec<String>>,
-    /// All watched prefixes, with the number of reported changes.
+    /// One entry for each batch that a watch has delivered: the watched prefix, and the number of
+    /// changes in the batch.
     reported: Arc<Mutex<Vec<(String, usize)>>>,
     refreshed: AtomicUsize,
 }
@@ -361,7 +363,8 @@ async fn duplicate_host_name_does_not_replace_exports() {
     assert_eq!(second.published.borrow().messages, [""; 0]);
 }
 
-/// The new agent has more exports than one transaction can write.
+/// Two agents use the name h1, and the second one takes over. The second agent has 300 exports, so
+/// that its takeover needs several transactions.
 #[tokio::test(start_paused = true)]
 async fn agent_with_the_newer_name_claim_takes_over() {
     let site = Site::new();
@@ -444,7 +447,7 @@ async fn host_publishes_after_others_changed_during_an_outage() {
         let then = ops.into_iter().map(put).collect();
         site.store.inner.txn(Txn { when: vec![], then }).await.unwrap();
         site.store.gone.send_replace(false);
-        // No record of h1 changes here.
+        // Let h1 reconnect. The outage has changed only the records of h2.
         sleep(Duration::from_secs(10)).await;
         let content = format!("{round}");
         one.publish.send_replace(Some(vec![published("a", &content)]));
@@ -919,7 +922,8 @@ fn sealed_for(hosts: &[&str], content: &str) -> WantedExport {
     }
 }
 
-/// The stored value of the only export, if it is sealed for these hosts.
+/// Returns the raw value of the export in the store. Returns `None` unless the store holds exactly
+/// one export, and that export is encrypted for exactly these hosts.
 async fn sealed(site: &Site, hosts: &[&str]) -> Option<Vec<u8>> {
     let found = site.store.inner.range(&keys::records_prefix()).await.unwrap().entries;
     let [entry] = found.as_slice() else { return None };

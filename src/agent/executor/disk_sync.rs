@@ -27,7 +27,7 @@ pub(crate) struct DiskSync {
     task: Option<JoinHandle<Synced>>,
 }
 
-/// The state of [`DiskSync`], without the task.
+/// Tracks which directories still need a sync. [`DiskSync`] performs the syncs.
 #[derive(Debug, Default)]
 struct Unsynced {
     /// The directories that were changed after the start of the last sync.
@@ -36,7 +36,8 @@ struct Unsynced {
     begun: bool,
     /// Whether a sync is running.
     busy: bool,
-    /// The error of a failed sync, after which changes may be lost.
+    /// The error, if a sync has failed. Data that resources wrote may then be missing from the
+    /// disk.
     failure: Option<String>,
 }
 
@@ -180,7 +181,8 @@ mod tests {
         Ok(Outcome::Changed("content written".to_owned()))
     }
 
-    /// Records a run and returns the directories to sync after it.
+    /// Feeds the result of one run to `unsynced`, and returns the directories that then need a
+    /// sync.
     fn after(
         unsynced: &mut Unsynced,
         result: &Result<Outcome, String>,

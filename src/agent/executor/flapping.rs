@@ -19,14 +19,15 @@ const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// number is high, so that a person who deletes a file repeatedly still gets immediate repairs.
 const FREE: u32 = 200;
-/// The base of the delay between runs. The first [`FREE`] runs in quick succession have no delay.
-/// The next run waits twice this value, and each further run doubles the delay again.
+/// The starting value for the delay between runs. The first [`FREE`] runs in quick succession have
+/// no delay. The next run waits twice this value, and each further run doubles the delay again.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
 /// Two repairs of a resource count as consecutive if the second follows within this time.
 const AGAIN: Duration = Duration::from_secs(60);
-/// Number of consecutive repairs after which the conflict is reported.
+/// The agent warns about a conflict after it has repaired the same resource this many times in a
+/// row.
 const REPORT_AFTER: u32 = 10;
 
 /// Resources with recent changes.
@@ -39,17 +40,17 @@ struct RecentChanges {
     ended: Instant,
     /// How many times in quick succession the resource has changed something or failed.
     soon: u32,
-    /// Number of consecutive repairs.
+    /// How many times in a row the agent has undone a change by another program or host.
     back: u32,
-    /// Whether the last run was a repair.
+    /// Whether the last run undid a change by another program or host.
     fights: bool,
     /// Generation of the vertex. The counts restart when the resource's definition changes.
     generation: u64,
 }
 
 impl RecentChanges {
-    /// How long the resource must stay idle before a conflict counts as over. The count of runs in
-    /// quick succession then restarts at zero.
+    /// How long the resource must stay idle before its count of runs in quick succession restarts
+    /// at zero.
     ///
     /// Suppose two agents keep undoing each other's changes, and both already delay their runs.
     /// While the other agent waits, this resource is idle, although the conflict continues. So the
@@ -66,17 +67,19 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or it made a change that does not suggest a conflict. An example is a change
-    /// that a refresh has caused.
+    /// The run failed, or it made a change for which no other program or host is to blame. For
+    /// example, a refresh caused the change.
     Busy,
 }
 
 impl Flapping {
-    /// Delay before the next run of this resource; zero without a conflict.
+    /// Returns how long to delay the next run of this resource. The delay is zero unless the
+    /// resource has run many times in quick succession.
     pub(crate) fn delay(&mut self, resource: &ResourceId, now: Instant) -> Duration {
         let Some(one) = self.0.get_mut(resource) else { return Duration::ZERO };
         one.soon = if now - one.ended < one.memory() { one.soon.saturating_add(1) } else { 0 };
-        // Warn only if the conflict has not been reported already.
+        // Warn when the delays begin, unless the agent has already warned about repeated repairs of
+        // this resource.
         if one.soon == FREE + 1 && one.back < REPORT_AFTER {
             tracing::warn!(
                 %resource,

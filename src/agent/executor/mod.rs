@@ -36,8 +36,9 @@ use crate::spec::Fields;
 use crate::store::follow::FollowEvent;
 use crate::store::{Change, Store};
 
-/// The batch size for handling path events and for setting watches. Batches keep the cost per path
-/// small. After each batch of events, the agent's loop checks its other event sources.
+/// How many file events are handled in one batch, and how many watches are added in one batch.
+/// Batches keep the cost per path small. After each batch of events, the agent's loop checks its
+/// other event sources.
 const BATCH: usize = 256;
 
 /// The running graph, its engine, and everything that its resources need.
@@ -112,7 +113,7 @@ pub(super) struct RunSurroundings {
 pub(super) struct EventSources {
     /// Events of watched paths. `None` once the watcher has ended.
     pub(super) paths: Option<mpsc::Receiver<WatchEvent>>,
-    /// Events of watched commands.
+    /// Events from `watchcmd` commands, for example when such a command prints a line.
     pub(super) commands: CommandEvents,
     /// Watch events for the etcd keys that are managed by resources.
     pub(super) keys: mpsc::Receiver<FollowEvent>,
@@ -134,11 +135,11 @@ struct EngineState {
 /// Events that other parts of the agent wait for.
 #[derive(Default)]
 struct Awaited {
-    /// Whether to record in `turns` which resources start running.
+    /// Whether to add each resource that starts running to the field `turns`.
     reports_turns: bool,
     /// Resources that have started running since the last call of [`Executor::take_turns`].
     turns: Vec<ResourceId>,
-    /// Resources that are being removed, since no host exports them any more.
+    /// Collected resources that are being removed, because their exports were withdrawn.
     removals: BTreeSet<ResourceId>,
 }
 
@@ -248,8 +249,8 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Sets which removals to report. Each of these IDs appears in [`ExecutorNews::removed`] once
-    /// the removal of that resource has succeeded.
+    /// Sets the collected resources that are being removed from this host. Each of these IDs
+    /// appears in [`ExecutorNews::removed`] once the removal of that resource has succeeded.
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -325,7 +326,8 @@ impl Executor {
         vertices.any(|one| one.resource.depends_on_managed_paths())
     }
 
-    /// Reruns the resources that depend on the set of managed paths.
+    /// Reruns the resources that need to know which paths the graph manages, such as a directory
+    /// with `purge`.
     pub(super) async fn managed_paths_changed(&mut self) {
         self.touch_all(|one| one.depends_on_managed_paths()).await;
     }

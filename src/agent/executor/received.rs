@@ -15,7 +15,8 @@ struct Built {
     result: Result<Arc<dyn Resource>, String>,
 }
 
-/// The resources that have received values.
+/// Caches each resource that was rebuilt with values from `recv`. Also remembers which values could
+/// not be sent.
 #[derive(Default)]
 pub(crate) struct ReceivedValues {
     built: HashMap<VertexId, Built>,
@@ -115,7 +116,8 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
     })
 }
 
-/// Describes an error without the received value, which may be a secret.
+/// Describes why a field rejects a value from `recv`. The text omits the value, which may be a
+/// secret.
 fn refusal(mistake: FieldError, received: &Fields) -> String {
     let found = mistake.field.and_then(|field| Some((field, received.get(field)?)));
     let Some((field, value)) = found else { return mistake.message };

@@ -24,8 +24,8 @@ pub(crate) struct QueuedRun {
     pub(crate) received: Fields,
 }
 
-/// Waiting runs, sorted by their IDs. The queue needs no limit, since each resource has at most one
-/// run at a time.
+/// The runs that wait for room in the thread pool, sorted by their IDs. The queue needs no limit,
+/// since each resource has at most one run at a time.
 #[derive(Debug, Default)]
 pub(crate) struct RunQueue(VecDeque<QueuedRun>);
 

@@ -46,7 +46,7 @@ pub(crate) struct RunEnd {
 /// All current runs.
 pub(crate) struct Runs {
     tasks: JoinSet<RunEnd>,
-    /// The threads for blocking runs.
+    /// The threads that run resources which make blocking calls.
     pool: Pool<RunEnd, OpenDirectories>,
     /// The runs that have not been submitted to the pool yet, because it is full.
     pub(super) queue: RunQueue,
@@ -192,7 +192,7 @@ impl Runs {
     }
 }
 
-/// Performs a blocking run.
+/// Runs a resource that makes blocking calls, on the current thread.
 fn run_blocking(
     vertex: VertexId,
     run: RunId,

@@ -16,7 +16,7 @@ use crate::diag::{self, Diagnostic};
 use crate::graph::Program;
 use crate::yaml::Edit;
 
-/// The result of a read.
+/// The result of reading the graph file again.
 pub(super) type Loaded = Result<FileChange, FileRefused>;
 
 /// The state of the graph file in a running agent.
@@ -28,9 +28,9 @@ pub(super) struct GraphFile {
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// A file is compiled together with the exports of other hosts. If the newest version failed to
-    /// compile, this is the digest of the exports at that time. The agent tries the file again when
-    /// the digest changes.
+    /// The digest that the exports had when the newest version of the graph file failed to compile.
+    /// An export may have caused the failure, so the agent tries the file again when the digest
+    /// changes.
     pub(super) refused_with: Option<String>,
     /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,
@@ -51,9 +51,10 @@ struct PendingRead {
     revive: bool,
 }
 
-/// A change of the graph file.
+/// How the newly read graph file differs from the version that the agent runs.
 pub(super) enum Change {
-    /// No change: the file matches the active version again.
+    /// The file is the same as the version that the agent runs, for example after a bad edit was
+    /// undone.
     None,
     /// Some resources of the file have changed.
     Edit(Edit, String),
@@ -63,9 +64,9 @@ pub(super) enum Change {
 
 /// The previous version of the graph file.
 pub(super) enum Before {
-    /// The whole file.
+    /// The previous version in parsed form, ready to be restored.
     Source(Arc<ParsedFile>),
-    /// Only the text of the file.
+    /// The text of the previous version. It must be parsed again to be restored.
     Text(String),
 }
 
@@ -89,7 +90,8 @@ impl PendingRead {
         }
     }
 
-    /// Decides what to do next. Call this after handling the result of a read.
+    /// Decides whether to read the file again, to retry failed resources, or to do nothing. Call
+    /// this after handling the result of a read.
     fn ended(&mut self) -> AfterRead {
         if std::mem::take(&mut self.again) {
             return AfterRead::ReadAgain;
@@ -100,7 +102,7 @@ impl PendingRead {
         }
     }
 
-    /// The result of the read; waits for ever if none is under way.
+    /// Waits for the result of the running read. If no read is running, waits for ever.
     async fn next(&mut self) -> Loaded {
         let Some(task) = &mut self.task else { return std::future::pending().await };
         let done = task.await;
@@ -127,12 +129,13 @@ impl GraphFile {
         }
     }
 
-    /// The active program.
+    /// The parsed contents of the graph file that the agent runs.
     pub(super) fn program(&self) -> &Arc<Program> {
         &self.source.program
     }
 
-    /// The result of the next read; waits for ever if none is under way.
+    /// Waits until the file has been read, and returns the result. If no read is running, waits for
+    /// ever.
     pub(super) async fn next(&mut self) -> Loaded {
         self.read.next().await
     }

@@ -45,12 +45,12 @@ pub(crate) fn read(text: &str, path_of: PathOf<'_>) -> Option<(Program, Seams)> 
     is_all.then(|| yaml::join(parts.into_iter().map(|(_, part)| part).collect()))?
 }
 
-/// The pieces, and the progress of the threads.
+/// The state that the parser threads share: the pieces of the graph file, and which piece is next.
 struct Work<'a> {
     pieces: &'a [Piece<'a>],
     path_of: PathOf<'a>,
     next: AtomicUsize,
-    /// Whether a piece could not be parsed. If so, the threads skip the remaining pieces.
+    /// Set when a piece of the file fails to parse. The threads then skip the remaining pieces.
     has_failed: AtomicBool,
 }
 

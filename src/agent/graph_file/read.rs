@@ -148,7 +148,8 @@ pub(crate) fn with_rules(
     Ok((source, warnings))
 }
 
-/// Finds a rule that both files define.
+/// Returns an error if the graph file and the separate rules file both have a collect rule with the
+/// same name. The parameters are the texts of the two files.
 pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
     let (program, found) = (yaml::parse(graph).0?, yaml::rules(rules).0?);
     found.iter().find_map(|one| {
@@ -160,7 +161,8 @@ pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
     })
 }
 
-/// The rule's name, if the program already has a rule with this name.
+/// Checks whether the parsed graph file `program` already has a rule with the same name as `rule`.
+/// If so, returns that name.
 fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<String> {
     let name = |rule: &CollectRule| match rule {
         // An unnamed rule has an ID like `collect[0]`. Equal IDs of that form are no conflict.
@@ -213,7 +215,7 @@ fn parse(path: &Path, text: String) -> Result<(ParsedFile, String), FileRefused>
     parse_with(path, text, &|relative| beside(path, relative))
 }
 
-/// Parses a text. `path_of` resolves its relative paths.
+/// Parses the text of a graph file. Relative paths in the text are resolved with `path_of`.
 fn parse_with(
     path: &Path,
     text: String,

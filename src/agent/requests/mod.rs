@@ -28,7 +28,7 @@ impl Requests {
         self.socket.requests.recv().await
     }
 
-    /// Notifies clients that answers may have changed.
+    /// Signals that the agent's state may have changed, so that subscribed clients get an update.
     pub(super) fn note_change(&self) {
         self.changes.send_modify(|count| *count = count.wrapping_add(1));
     }

@@ -33,9 +33,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// How many bytes a listing may spend on the fields of large exports. Exports that do not fit are
-/// listed without their fields. The limit helps to keep the whole answer below 64 MiB, which is the
-/// most that a client reads.
+/// The maximum total size in bytes of the large exports whose fields are included in a list of
+/// exports. Exports that do not fit are listed without their fields. The limit helps to keep the
+/// whole answer below 64 MiB, which is the most that a client reads.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -587,7 +587,8 @@ mod tests {
         }
     }
 
-    /// A site that has no labels, no policy and no decommissioned hosts.
+    /// Returns a value for the field `granted`, with no labels, no policy and no decommissioned
+    /// hosts.
     fn granted() -> watch::Receiver<Arc<Site>> {
         watch::channel(Arc::default()).1
     }
@@ -638,7 +639,7 @@ mod tests {
     #[tokio::test]
     async fn departed_host_without_exports_can_be_decommissioned() {
         let requests = requests();
-        // The store holds only labels for web1, and only a deploy status for web2.
+        // Leave one trace of each host in the store: a label of web1, and a deploy status of web2.
         said(&requests, label("web1", &[("role", "web")], &[])).await;
         let key = keys::convergence(&HostName::parse("web2").unwrap());
         let then = vec![Op::Put { key, value: b"{}".to_vec(), lease: None }];
@@ -650,7 +651,7 @@ mod tests {
         }
     }
 
-    /// Publishes exports for a host that is offline.
+    /// Writes exports to the store as if `host` had published them and then gone offline.
     async fn publish(requests: &SiteRequests, host: &HostName, wanted: &[WantedExport]) {
         let session =
             Session { instance: "i".into(), run: "r".into(), session: "s".into(), at: None };

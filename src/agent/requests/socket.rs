@@ -1,5 +1,5 @@
-//! The agent's socket, a JSON interface in its state directory. The directory has mode 0700, so
-//! only the agent's user and root can connect.
+//! Serves JSON requests on a Unix socket in the agent's state directory. The directory has mode
+//! 0700, so only the agent's user and root can connect.
 //!
 //! A client sends one line and reads JSON:
 //!
@@ -68,12 +68,12 @@ pub enum Topic {
     Exports,
     /// The reasons why this host does or does not collect each export.
     Collect,
-    /// Passes an [`Accept::Store`] request on to the agent's loop. Clients cannot request this
-    /// topic.
+    /// An operator allows the agent to use a replaced store. This topic is internal: clients send
+    /// [`Accept::Store`] instead.
     #[serde(skip)]
     AcceptStore,
-    /// Passes an [`Accept::Rule`] request on to the agent's loop. Clients cannot request this
-    /// topic.
+    /// An operator allows a collect rule to exceed its `max_drop`. This topic is internal: clients
+    /// send [`Accept::Rule`] instead.
     #[serde(skip)]
     AcceptRule,
 }
@@ -93,24 +93,25 @@ pub enum Accept {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Question {
-    /// Requests one answer.
+    /// Requests the current data for a topic. The agent answers and closes the connection.
     Get(Topic),
     /// Requests an answer now and after each change.
     Watch(Topic),
     /// Queries or changes the membership.
     Cluster(requests::Request),
-    /// Confirms a suspicious change that the agent has not applied yet. [`Accept`] lists the kinds
-    /// of change.
+    /// Allows a change that the agent is holding back for safety, such as using a replaced store.
+    /// [`Accept`] lists the kinds of change.
     Accept(Accept),
     /// Queries or changes the site data, such as host labels and the export policy.
     Site(site::Request),
 }
 
-/// A request that waits for an answer from the agent's loop.
+/// A client's request, on its way to the agent's event loop, which answers it.
 pub struct Request {
     /// The requested topic.
     pub topic: Topic,
-    /// The rule, for [`Topic::AcceptRule`].
+    /// The name of the collect rule that may exceed its `max_drop`. Set only for
+    /// [`Topic::AcceptRule`].
     pub name: Option<String>,
     /// The channel for the answer, which is JSON.
     pub answer: oneshot::Sender<String>,
@@ -321,22 +322,22 @@ fn line(question: &Question) -> String {
     serde_json::to_string(question).unwrap_or_default() + "\n"
 }
 
-/// Connects to the agent with this state directory.
+/// Connects to the agent whose state directory is `folder`.
 pub fn connect(folder: &Path) -> std::io::Result<UnixStream> {
     with_short_name(folder, |name| UnixStream::connect(name))
 }
 
-/// Requests an answer from the agent with this state directory.
+/// Requests the data for `topic` from the agent whose state directory is `folder`.
 pub fn ask(folder: &Path, topic: Topic) -> std::io::Result<String> {
     exchange(folder, &question(topic, false), PATIENCE)
 }
 
-/// Sends an [`Accept`] request to the agent with this state directory.
+/// Sends an [`Accept`] request to the agent whose state directory is `folder`.
 pub fn ask_to_accept(folder: &Path, what: Accept) -> std::io::Result<String> {
     exchange(folder, &line(&Question::Accept(what)), PATIENCE)
 }
 
-/// Sends a request about the cluster to the agent with this state directory.
+/// Sends a request about the cluster to the agent whose state directory is `folder`.
 pub fn ask_cluster(
     folder: &Path,
     request: &requests::Request,
@@ -346,7 +347,7 @@ pub fn ask_cluster(
     serde_json::from_str(&reply).map_err(std::io::Error::other)
 }
 
-/// Sends a request about site data, such as host labels, to the agent with this state directory.
+/// Sends a request about site data, such as labels, to the agent whose state directory is `folder`.
 pub fn ask_site(folder: &Path, request: &site::Request) -> std::io::Result<site::Answer> {
     let patience = site::PATIENCE + PATIENCE;
     let reply = exchange(folder, &line(&Question::Site(request.clone())), patience)?;

@@ -28,8 +28,8 @@ use crate::{picture, planner};
 /// that this host already knows.
 const READ: Duration = Duration::from_secs(3);
 
-/// Answers a request. Some topics need all exports in the store. For these, a separate task reads
-/// the exports and replies later.
+/// Answers a client's request. For [`Topic::Exports`] and [`Topic::Collect`], all exports must
+/// first be read from the store. A separate task does that and replies later.
 ///
 /// Returns true if the caller must rebuild the graph. This happens when an operator accepts a
 /// suspicious change in the exports of a collect rule.
@@ -114,7 +114,7 @@ impl Agent {
                 "generation": self.executor.running.generation,
                 "error": self.graph_file.error,
             },
-            // Null without a cluster.
+            // The deploy that this host runs. Null on a standalone agent.
             "deploy": self.cluster.is_some().then(|| self.deploy_status()),
             "converged": converged,
             "waits_for": waits_for,
@@ -122,8 +122,8 @@ impl Agent {
                 self.executor.engine.vertices().map(|one| self.resource(&one)).collect::<Vec<_>>(),
             "exports": published.exports,
             "collected": self.desired.planner.collected().len(),
-            // How many exports the collect rules evaluated in the last update. Unchanged exports
-            // are not evaluated again.
+            // The number of exports that were checked against the collect rules in the last update.
+            // Unchanged exports are not checked again.
             "judged": self.desired.planner.judged(),
             "messages": messages,
             // `health` covers only the exchange of exports with other hosts. A failed resource
@@ -159,8 +159,8 @@ impl Agent {
             let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
             object.insert("cluster_converged".into(), json!(live && missing.is_empty()));
             object.insert("cluster_missing".into(), json!(missing));
-            // For each host that follows deploys, the number of its deploy. The number is 0 if no
-            // deploy targets the host.
+            // Lists the ID of the deploy that each host runs, or 0 if no deploy targets the host.
+            // Hosts with a graph file of their own are left out.
             let follows = heard.iter().filter_map(|(host, said)| {
                 let deploy = said.deploy.as_ref().filter(|deploy| deploy.follows)?;
                 Some((host.to_string(), deploy.id.unwrap_or_default()))
@@ -184,7 +184,7 @@ impl Agent {
             "state": one.state.as_str(),
             "error": one.error,
             "blocked_by": blocked_by,
-            // Empty for resources of this host's graph file.
+            // The hosts that export this resource. Empty if it comes from this host's graph file.
             "from": self.exporters(id),
             // The changes that the last run made or would have made.
             "outcome": outcome,

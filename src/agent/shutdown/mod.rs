@@ -26,7 +26,7 @@ pub(super) struct Shutdown {
     code: u8,
     /// The restart command, if the agent is to restart after the shutdown.
     restart: Option<AgentOrder>,
-    /// When `--max-runtime` is over.
+    /// The time at which `--max-runtime` expires.
     out_of_time: Option<Instant>,
     /// The time at which the agent stops waiting for runs that hang.
     gives_up: Option<Instant>,
@@ -75,7 +75,8 @@ impl Shutdown {
         self.stage == ShutdownStage::Running
     }
 
-    /// The command that the agent carries out after its restart.
+    /// Returns the request that makes the agent restart after this shutdown, such as a request for
+    /// a cluster recovery. `None` if no restart was requested.
     pub(super) fn restart(&self) -> Option<&AgentOrder> {
         self.restart.as_ref()
     }
@@ -87,12 +88,13 @@ impl Shutdown {
         stage.exit_code(self.code)
     }
 
-    /// When the next time limit expires.
+    /// The time at which `--max-runtime` expires, or at which the agent stops waiting for runs that
+    /// hang.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }
 
-    /// The time limit that was reached.
+    /// Returns the [`TimeLimit`] that has expired by `now`, if any.
     pub(super) fn limit_reached(&self, now: Instant) -> Option<TimeLimit> {
         let reached = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         match () {

@@ -23,10 +23,10 @@ pub(crate) enum ShutdownStage {
     /// After a second signal, the agent cancels the current runs and stops without waiting for the
     /// cluster.
     Hurrying {
-        /// The exit code for the second signal.
+        /// The exit code of the process: 130 if SIGINT started this stage, or 143 if SIGTERM did.
         code: u8,
     },
-    /// Everything is killed.
+    /// After a third signal, the agent aborts all runs, kills their child processes and exits.
     Killed,
 }
 
@@ -45,7 +45,7 @@ impl ShutdownStage {
         }
     }
 
-    /// The exit code in this stage. Returns `wanted` unless a second signal has arrived.
+    /// Returns the exit code of the process. This is `wanted`, unless a second signal has arrived.
     pub(crate) fn exit_code(self, wanted: u8) -> u8 {
         match self {
             ShutdownStage::Running | ShutdownStage::Stopping { .. } => wanted,

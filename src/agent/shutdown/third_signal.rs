@@ -1,5 +1,6 @@
-//! Ends the process if the agent's loop does not react to the third signal. For example, the loop
-//! may be stuck on a file system that does not answer.
+//! Forces a stuck agent to exit. Each SIGINT or SIGTERM speeds up the shutdown, and the third one
+//! should end the agent at once. But the event loop may be unable to react, for example because a
+//! file system hangs. This module then ends the process.
 
 use std::io;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use super::signals::{SignalMeaning, Signals};
 use super::stages::ShutdownStage;
 use crate::agent::tell;
 
-/// How long the loop may take to exit after the third signal. The loop needs this time to kill
-/// child processes.
+/// How long the agent may take to exit by itself after the third SIGINT or SIGTERM. It needs this
+/// time to kill child processes.
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// Listens for signals on a dedicated thread. This thread can end the process even if every thread

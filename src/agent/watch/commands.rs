@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::WatchEvent;
 use crate::kind::process::{Ended, Line, Running, Tail};
 
-/// The shortest time between two events of one command.
+/// A command's output causes at most one event in this time, however many lines the command prints.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The shortest pause before a command is restarted. The pause doubles each time the command ends
@@ -30,7 +30,7 @@ const REPORT_PAUSE: Duration = Duration::from_millis(100);
 /// least 60 s.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The longest pause.
+/// The longest pause before a command is restarted.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The minimum time for which a restarted command must run before its last error is cleared.
@@ -48,7 +48,7 @@ const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 /// How many bytes are read at a time.
 const BUFFER: usize = 8 << 10;
 
-/// All watched commands.
+/// Runs the `watchcmd` commands of all resources.
 pub(in crate::agent) struct Commands {
     queue: Arc<PendingEvents>,
     tasks: JoinSet<()>,
@@ -64,8 +64,9 @@ impl Commands {
         (commands, CommandEvents { queue })
     }
 
-    /// Keeps this command running for `id`. The first [`WatchEvent`] reports whether the command
-    /// has started. A command that does not start is tried again later.
+    /// Starts the command `line`, and restarts it whenever it ends. Its events carry the watch ID
+    /// `id`. The first [`WatchEvent`] reports whether the command has started. A command that does
+    /// not start is tried again later.
     pub(in crate::agent) fn add(&mut self, id: u64, line: Line) {
         while self.tasks.try_join_next().is_some() {}
         let cancel = CancellationToken::new();
@@ -78,7 +79,7 @@ impl Commands {
         });
     }
 
-    /// Stops the command of `id`. Its earlier output may still be reported.
+    /// Stops the command that was added under `id`. Its earlier output may still be reported.
     pub(in crate::agent) fn remove(&mut self, id: u64) {
         self.tokens.remove(&id).inspect(CancellationToken::cancel);
     }
@@ -148,7 +149,7 @@ struct Watcher {
 enum End {
     /// The command exited with code 0.
     Clean,
-    /// The command ended in any other way, or did not start.
+    /// The command exited with an error code, was killed, or did not start.
     Failed(String),
 }
 
@@ -186,8 +187,8 @@ impl Watcher {
         }
     }
 
-    /// Sends an event with the command's error, if there is one. The parameter `happened` says
-    /// whether the event should also trigger the resource that has this `watchcmd`.
+    /// Sends an event, which carries `error` if the command has failed. The parameter `happened`
+    /// says whether the event should also trigger the resource that has this `watchcmd`.
     fn report(&mut self, happened: bool, error: Option<String>) {
         self.has_reported = true;
         self.error.clone_from(&error);
@@ -195,8 +196,8 @@ impl Watcher {
         self.queue.post(WatchEvent { id: self.id, happened, error, unclosed: false });
     }
 
-    /// Follows the command until it ends. Returns how it ended, and whether it printed a line that
-    /// is not reported yet.
+    /// Reads the command's output and sends events for its lines, until the command ends. Returns
+    /// how it ended, and whether it printed a line that is not reported yet.
     async fn follow(
         &mut self,
         mut running: Running,
@@ -271,14 +272,14 @@ async fn read(from: &mut Option<impl AsyncRead + Unpin>, buffer: &mut [u8]) -> u
     }
 }
 
-/// The pause before the next start. It depends on the previous pause, on how long the command ran,
-/// and on whether it succeeded.
+/// Returns how long to wait before restarting a command. The pause depends on the previous pause,
+/// on how long the command ran, and on whether it succeeded.
 fn pause_after(before: Duration, lived: Duration, clean: bool) -> Duration {
     let long = if clean { PAUSE_MIN } else { PAUSE_MAX };
     if lived >= long { PAUSE_MIN } else { (before * 2).clamp(PAUSE_MIN, PAUSE_MAX) }
 }
 
-/// Finds lines that are not blank, without storing them.
+/// Detects when a command has printed a line that is not blank. The output is not stored.
 #[derive(Debug, Default)]
 struct Scan {
     /// Whether the current, incomplete line contains anything but white space.
@@ -286,7 +287,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// Scans more output. Returns true if `bytes` contains the end of a line that is not blank.
+    /// Takes the next chunk of output. Returns true if the chunk completes a line that is not
+    /// blank.
     fn take(&mut self, bytes: &[u8]) -> bool {
         let mut found = false;
         for byte in bytes {

@@ -43,7 +43,8 @@ const MOMENT: Duration = Duration::from_millis(1);
 pub struct WatchEvent {
     /// The id that was given to [`FileWatcherHandle::add`].
     pub id: u64,
-    /// The path has changed. If false, only the state of the watch has changed.
+    /// True if something has changed at the watched path. If false, only the state of the watch has
+    /// changed.
     pub happened: bool,
     /// Why the path is not fully watched; `None` if the watch is complete.
     pub error: Option<WatchError>,
@@ -60,7 +61,7 @@ pub enum FileWatcherError {
     /// The inotify instance could not be registered with the Tokio runtime.
     #[error("cannot wait for file events: {0}")]
     Runtime(#[source] io::Error),
-    /// The task has ended.
+    /// The [`FileWatcher`] task has ended, so changes are no longer reported.
     #[error("the file watcher has stopped; restart the agent")]
     Ended,
 }
@@ -91,7 +92,8 @@ pub struct FileWatcherHandle {
 }
 
 impl FileWatcherHandle {
-    /// Watches an absolute, normalized path for `id`. Every change after this call is reported.
+    /// Starts to watch an absolute, normalized path. Every change after this call is reported in an
+    /// event that carries `id`.
     ///
     /// An error means that a directory needed for this path could not be watched. The error states
     /// the cause and how to fix it. The other directories are still watched. Once the problem is
@@ -101,8 +103,8 @@ impl FileWatcherHandle {
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
-    /// Like [`FileWatcherHandle::add`] for many paths, but wakes the task only once. Returns one
-    /// result for each path, in the same order.
+    /// Like [`FileWatcherHandle::add`] for many paths, but wakes the [`FileWatcher`] task only
+    /// once. Returns one result for each path, in the same order.
     pub async fn add_all(&self, wanted: Vec<WatchRequest>) -> Vec<Option<WatchError>> {
         let (count, (done, armed)) = (wanted.len(), oneshot::channel());
         if self.commands.send(Command::Add { wanted, done }).await.is_ok()
@@ -142,7 +144,7 @@ impl FileWatcherHandle {
         }
     }
 
-    /// Ends the task. Returns after the kernel has freed all watches.
+    /// Ends the [`FileWatcher`] task. Returns after the kernel has freed all watches.
     pub async fn end(&self) {
         // An error means that the task has already ended.
         self.commands.send(Command::End).await.ok();
@@ -159,8 +161,8 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// Announced renames (see [`FileWatcherHandle::mover`]) for which `MOVED_FROM` has arrived, but
-    /// not yet `MOVED_TO`. Maps the inotify cookie to the watch ID.
+    /// The agent's own renames for which `MOVED_FROM` has arrived, but not yet `MOVED_TO`. Maps the
+    /// inotify cookie to the watch ID. See [`FileWatcherHandle::mover`].
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -481,7 +483,7 @@ async fn until(at: Option<Instant>) {
 struct Pending {
     order: VecDeque<u64>,
     known: HashSet<u64>,
-    /// The IDs whose files may still be open for writing.
+    /// The queued watch IDs whose event is about a file that may still be open for writing.
     unclosed: HashSet<u64>,
 }
 
@@ -504,7 +506,8 @@ impl Pending {
         }
     }
 
-    /// The next ID, and whether its file may still be open for writing.
+    /// Takes the oldest watch ID from the queue. The flag is true if the watched file may still be
+    /// open for writing.
     fn pop(&mut self) -> Option<(u64, bool)> {
         let id = self.order.pop_front()?;
         self.known.remove(&id);

@@ -16,10 +16,11 @@ use super::paths::Wd;
 /// time lets a whole batch share one read of the list.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// List of mount points of this process.
+/// The file in which the kernel lists the mount points of this process.
 const LIST: &str = "/proc/self/mountinfo";
 
-/// Mount points, and the watch IDs for each watched file.
+/// Tracks the watched files that are mount points, since each needs its own inotify watch. Also
+/// caches the list of all mount points.
 #[derive(Debug, Default)]
 pub(super) struct Mounted {
     points: BTreeSet<PathBuf>,
@@ -28,7 +29,8 @@ pub(super) struct Mounted {
 }
 
 impl Mounted {
-    /// Whether a file at this path is a mount point.
+    /// Whether `path` is a regular file that is also a mount point, as `/etc/hosts` is in a
+    /// container.
     pub(super) fn is_one(&mut self, path: &Path, now: Instant) -> bool {
         if self.read.is_none_or(|read| read + FRESH <= now) {
             self.points = points(&std::fs::read(LIST).unwrap_or_default());
@@ -41,7 +43,8 @@ impl Mounted {
         self.ids.entry(wd).or_default().insert(id);
     }
 
-    /// The watch IDs that receive the events of this kernel watch.
+    /// Returns the IDs under which callers have registered the file with the inotify descriptor
+    /// `wd`.
     pub(super) fn ids(&self, wd: Wd) -> impl Iterator<Item = u64> {
         self.ids.get(&wd).into_iter().flatten().copied()
     }

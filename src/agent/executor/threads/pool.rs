@@ -32,17 +32,17 @@ const REPORT_BATCH: usize = 16;
 /// first job of the batch began.
 const REPORT_DELAY: Duration = Duration::from_millis(4);
 
-/// A job with the result `T`. It uses the thread's cache `S`.
+/// A job that returns a `T`. It uses the thread's cache `S`.
 type Job<T, S> = Box<dyn FnOnce(&S) -> T + Send>;
 
 /// A job with its number.
 type Numbered<T, S> = (u64, Job<T, S>);
 
-/// The locked state.
+/// The mutex guard for the pool's state.
 type Locked<'a, T, S> = MutexGuard<'a, State<T, S>>;
 
-/// The threads and the results of their jobs. When the pool is dropped, each thread ends after its
-/// current job.
+/// A thread pool that runs jobs and collects their results. When the pool is dropped, each thread
+/// ends after its current job.
 pub(crate) struct Pool<T, S: 'static> {
     shared: Arc<Shared<T, S>>,
 }
@@ -51,7 +51,7 @@ struct Shared<T, S: 'static> {
     state: Mutex<State<T, S>>,
     /// Wakes a thread that waits for work.
     wake: Condvar,
-    /// Notifies the caller of [`Pool::finished`].
+    /// Wakes the task that waits in [`Pool::finished`].
     finished: Notify,
     /// The agent's event loop, as a future that any thread can poll. After finishing jobs, a pool
     /// thread runs the event loop itself to get the results handled. This avoids waking another
@@ -68,7 +68,7 @@ struct State<T, S> {
     /// Jobs that wait for a thread. The queue is bounded, since a resource has only one run at a
     /// time.
     waiting: VecDeque<Numbered<T, S>>,
-    /// The number of the newest job.
+    /// The sequence number that the most recently submitted job has.
     newest: u64,
     done: Vec<T>,
     /// The start time of the first job in `done`.
@@ -121,8 +121,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
         Pool { shared: Arc::new(shared) }
     }
 
-    /// Registers the future of the event loop, which awaits [`Pool::finished`]. From now on, a pool
-    /// thread delivers results by polling that future directly.
+    /// Gives the pool a handle to the agent's event loop, a future that waits in
+    /// [`Pool::finished`]. From now on, a pool thread delivers results by polling that future
+    /// directly.
     pub(crate) fn set_loop(&self, agent_loop: Weak<dyn LoopPoll>) {
         // There is only one loop, so this is set once.
         self.shared.agent_loop.set(agent_loop).ok();
@@ -282,8 +283,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // This thread's cache, paired with the highest job number that may use it. Jobs with higher
-        // numbers were submitted after the cache was created, and need fresher data.
+        // This thread's cache, and the number of the last job that was submitted before the cache
+        // was created. A later job needs fresher data, so it gets a new cache.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
@@ -355,7 +356,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !state.waiting.is_empty() && state.busy() < self.usual {
                 let job = state.waiting.pop_front();
                 if state.waiting.is_empty() {
-                    // A long queue is rare, so do not keep the memory for one.
+                    // Release the spare capacity, since the queue is rarely long.
                     state.waiting.shrink_to(REPORT_BATCH);
                 }
                 return (state, job);

@@ -39,7 +39,8 @@ struct Shared<T> {
     task: Mutex<Option<Waker>>,
     /// The result, or the panic that ended the future.
     end: Mutex<Option<Result<T, Box<dyn Any + Send>>>>,
-    /// The runtime. The future needs it for timers when another thread does the polling.
+    /// The Tokio runtime. A thread enters the runtime before it polls the wrapped future, so that
+    /// timers work on any thread.
     runtime: Handle,
 }
 
@@ -147,7 +148,7 @@ mod tests {
                 std::thread::spawn(move || {
                     for _ in 0..EACH {
                         inbox.fetch_add(1, Ordering::SeqCst);
-                        // The handle is gone after the future has ended.
+                        // `upgrade` fails once the relay has finished and has been dropped.
                         agent_loop.upgrade().iter().for_each(|relay| relay.poll_now());
                     }
                 })

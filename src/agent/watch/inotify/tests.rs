@@ -70,7 +70,7 @@ impl Scene {
     }
 }
 
-/// Counts the watches of the inotify instance that watches this directory.
+/// Finds the inotify instance that has a watch on `dir`, and returns its total number of watches.
 fn kernel_watches(dir: &std::path::Path) -> usize {
     let inode = std::os::unix::fs::MetadataExt::ino(&fs::metadata(dir).unwrap());
     let mine = format!(" ino:{inode:x} ");
