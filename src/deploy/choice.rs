@@ -21,7 +21,7 @@ const KEPT_BYTES: u64 = 256 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deploys {
     known: BTreeMap<u64, DeployRecord>,
-    /// Deploys in a format that this version does not know.
+    /// The numbers of the deploys whose format is unknown to this version of quorate.
     unknown: BTreeSet<u64>,
 }
 
@@ -42,7 +42,8 @@ pub enum Next {
 pub enum Submission {
     /// No change: the deploy with this number already has the same content.
     Nothing(u64),
-    /// The content is stored already. The existing deploy is extended to more hosts.
+    /// The newest deploy already has the same files, but targets fewer hosts. Its record is
+    /// replaced by this one, which adds the missing hosts.
     Extend(u64, Box<DeployRecord>),
     /// The directory is stored as a new deploy, with a new number.
     Store,
@@ -66,7 +67,7 @@ pub enum Refused {
         /// The deploy number given in `--after`.
         after: u64,
     },
-    /// A newer version of quorate has stored a deploy.
+    /// The store holds a deploy that this version of quorate cannot read. A newer version wrote it.
     #[error("deploy {0} has a newer format; update quorate on this machine")]
     NewFormat(u64),
     /// An earlier deploy with the same content was rolled back.

@@ -18,7 +18,7 @@ pub const FILES_MAX: usize = 10_000;
 /// memory, at least 5,000 of them (etcd-io/etcd#12548, #17098). Even old deploys therefore take up
 /// memory on every voter, so the limit is low.
 pub const BYTES_MAX: usize = 16 << 20;
-/// The longest path of a file in the directory, in bytes.
+/// The maximum length of a file's path within a deployed directory, in bytes.
 pub const PATH_BYTES_MAX: usize = 1_024;
 /// The maximum size of the JSON file list, in bytes.
 const INDEX_BYTES_MAX: usize = FILES_MAX * (PATH_BYTES_MAX + 160);
@@ -89,7 +89,7 @@ pub enum DirectoryError {
         BYTES_MAX >> 20
     )]
     TooLarge {
-        /// The size of all files.
+        /// The total size of the files, in bytes.
         bytes: u64,
         /// The largest files with their sizes.
         largest: String,
@@ -102,7 +102,7 @@ pub enum DirectoryError {
         /// The reason.
         why: &'static str,
     },
-    /// The stored form is damaged or belongs to a newer version.
+    /// The encoded directory cannot be read. It is damaged, or a newer version of quorate wrote it.
     #[error("the deploy data cannot be read: {0}")]
     Damaged(&'static str),
 }
@@ -174,7 +174,7 @@ impl Directory {
         &self.data
     }
 
-    /// The SHA-256 of the stored form, as hex digits.
+    /// The SHA-256 of the encoded directory ([`Self::data`]), as hex digits.
     pub fn sha256(&self) -> &str {
         &self.sha256
     }
@@ -212,7 +212,7 @@ impl Directory {
     }
 }
 
-/// The graph file of hosts that have none of their own.
+/// The default graph file. A host runs this file if the deploy has no `HOST.yaml` for that host.
 const SITE_FILE: &str = "site.yaml";
 
 impl fmt::Debug for Directory {
@@ -261,7 +261,7 @@ fn check_path(path: &str) -> Result<(), DirectoryError> {
     Err(DirectoryError::Path { path: path.to_owned(), why })
 }
 
-/// The directories above a file, without the root.
+/// The parent directories of a relative path. For `a/b/c`, these are `a` and `a/b`.
 fn parents(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').map(|(at, _)| &path[..at])
 }

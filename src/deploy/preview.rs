@@ -35,14 +35,14 @@ pub struct Scene {
     /// The exports that are published now. For the hosts in [`Self::hosts`], the preview does not
     /// use these exports, but computes new ones from the graph files.
     pub exports: Exports,
-    /// The programs (parsed graph files) that each host runs before and after the change.
+    /// For each host, its parsed graph file before and after the deploy.
     pub hosts: BTreeMap<HostName, Programs>,
 }
 
 /// The parsed graph files of one host, before and after the change.
 #[derive(Clone, Debug, Default)]
 pub struct Programs {
-    /// The current program.
+    /// The parsed graph file that the host runs before the deploy.
     pub before: Arc<Program>,
     /// The new program.
     pub after: Arc<Program>,
@@ -57,7 +57,7 @@ pub struct ResourceChange {
     pub what: Difference,
 }
 
-/// How a resource differs.
+/// How a deploy changes one resource on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
     /// The host begins to manage the resource.
@@ -73,7 +73,7 @@ pub enum Difference {
 /// The changes on one host, or the errors that would make the host reject its graph file.
 pub type HostChanges = Result<Vec<ResourceChange>, Vec<Diagnostic>>;
 
-/// The changes on each host.
+/// Computes, for each host, which resources the deploy would add, change, drop or remove.
 pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     let before = exports(scene, |one| &one.before);
     let after = exports(scene, |one| &one.after);
@@ -209,7 +209,8 @@ mod tests {
         Scene { site, hosts: hosts.iter().map(one).collect(), ..Scene::default() }
     }
 
-    /// The changes of a host, as `MARK ID FIELD…`.
+    /// Formats each resource change on the host `name` as one line, such as `+ file[a]` for an
+    /// added resource or `~ file[a] mode` for a changed field.
     fn shown(changes: &BTreeMap<HostName, HostChanges>, name: &str) -> Vec<String> {
         let one = |change: &ResourceChange| match &change.what {
             Difference::Added => format!("+ {}", change.id),

@@ -44,7 +44,7 @@ impl KnownHost {
 pub enum HostState {
     /// The host runs its deploy, and nothing failed.
     Converged(Option<u64>),
-    /// The host has not finished yet.
+    /// The host has not finished applying the deploy that is meant for it.
     Busy,
     /// The host runs its deploy, but resources failed.
     Failed {
@@ -53,17 +53,17 @@ pub enum HostState {
         /// The names of the first few resources that failed.
         names: Vec<String>,
     },
-    /// The host cannot use its deploy.
+    /// The host has rejected the deploy that it should run.
     Rejected {
         /// The reason.
         why: String,
-        /// The deploy that the host continues to run instead.
+        /// The deploy that the host keeps running in place of the rejected deploy, if any.
         keeps: Option<u64>,
     },
     /// The host still runs the deploy with this number, although the store no longer has that
     /// deploy.
     Kept(u64),
-    /// The host's agent runs and has reported nothing.
+    /// The host's agent is online, but has not reported its progress yet.
     Silent,
     /// The host's agent is not running.
     Offline,

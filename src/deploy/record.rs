@@ -24,9 +24,9 @@ pub const PIECE_BYTES: usize = 500 << 10;
 pub struct DeployRecord {
     /// The format version of the record.
     pub v: u32,
-    /// The SHA-256 of the data, as hex digits.
+    /// The SHA-256 of the deploy's data (the encoded directory), as hex digits.
     pub sha256: String,
-    /// The number of bytes of the data.
+    /// The size of the deploy's data, in bytes.
     pub size: u64,
     /// The number of files.
     #[serde(default)]
@@ -38,7 +38,7 @@ pub struct DeployRecord {
     pub by: String,
     /// When the deploy was stored, in seconds since 1970; for display only.
     pub at: u64,
-    /// The description that the user gave.
+    /// The text with which the user described the deploy when running `quorate deploy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// The state of the git checkout, if the directory is in one.
@@ -93,9 +93,9 @@ impl DeployRecord {
         DeployRecord { v, sha256, size, files, on, by, at, message, git, rolled_back, return_after }
     }
 
-    /// How long a host waits for the store after it has applied this deploy. If the store does not
-    /// answer in time, the host returns to its previous deploy. `None` disables this automatic
-    /// return.
+    /// The time limit for checking that this deploy has not cut a host off from the store. After
+    /// applying the deploy, the host sends a read request to the store. If no answer arrives within
+    /// the limit, the host returns to its previous deploy. `None` disables the check.
     pub fn return_limit(&self) -> Option<Duration> {
         let seconds = self.return_after.unwrap_or(RETURN_AFTER_SECONDS);
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
@@ -112,7 +112,7 @@ impl DeployRecord {
         (record.v == VERSION).then_some(record)
     }
 
-    /// The number of pieces that the data is split into.
+    /// The number of pieces in which the deploy's data is stored. Each piece has its own key.
     pub fn pieces(&self) -> u64 {
         self.size.div_ceil(PIECE_BYTES as u64)
     }
@@ -128,13 +128,13 @@ pub fn key(id: u64) -> String {
     format!("{}{id:020}", prefix())
 }
 
-/// The number of the deploy whose record has this key.
+/// Extracts the deploy number from the key of a deploy record.
 pub fn id_of(key: &str) -> Option<u64> {
     let digits = key.strip_prefix(&prefix())?;
     (digits.len() == 20).then(|| digits.parse().ok())?
 }
 
-/// The prefix of the data of all deploys.
+/// The key prefix under which the store keeps the data (the encoded files) of all deploys.
 fn all_data() -> String {
     format!("{PREFIX}deploy-data/")
 }
@@ -144,7 +144,7 @@ pub fn data_prefix(id: Option<u64>) -> String {
     id.map_or_else(all_data, |id| format!("{}{id:020}/", all_data()))
 }
 
-/// The key of a piece of the data.
+/// The store key for one piece of the data (the encoded files) of the deploy `id`.
 pub fn data_key(id: u64, piece: u64) -> String {
     format!("{}{piece:04}", data_prefix(Some(id)))
 }

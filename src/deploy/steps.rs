@@ -10,7 +10,7 @@ use crate::ident::HostName;
 /// One step of a gradual rollout: the total number of hosts that have the deploy after this step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// This number of hosts.
+    /// After the step, this many hosts have the deploy.
     Count(usize),
     /// This percentage of the online hosts, rounded up.
     Percent(usize),
@@ -18,16 +18,16 @@ pub enum Step {
     All,
 }
 
-/// Why a deploy cannot be made in steps.
+/// Why `quorate deploy --steps` cannot roll out a deploy gradually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum StepError {
-    /// The text is not a step.
+    /// An entry in `--steps` is not a valid number, a valid percentage or `all`.
     #[error(
         "each step must be a number above 0, a percentage from 1% to 100%, or `all`; example: \
          --steps 1,10%,all"
     )]
     Invalid,
-    /// The first step needs an online host, and there is none.
+    /// No host is online, so the rollout has no host to start with.
     #[error(
         "--steps needs at least one online host for its first step; see `quorate deploy status`"
     )]

@@ -134,9 +134,9 @@ pub fn suggest<'a>(
     Some(format!("{what}: {}", list.join(", ")))
 }
 
-/// The work limit for one suggestion. Reading a character costs 1, and so does comparing two
-/// characters. The limit is enough for thousands of names of usual length. Without a limit,
-/// comparing two huge names would take days.
+/// Limits the search for a similar name, which produces a "did you mean" hint. Reading a character
+/// costs 1, and so does comparing two characters. The limit is enough for thousands of names of
+/// usual length. Without a limit, comparing two huge names would take days.
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.

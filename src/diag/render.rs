@@ -10,7 +10,7 @@ use super::{Diagnostic, Severity, Span, secret};
 /// The maximum width of a source line. A longer line is shortened to the part near the error.
 const SHOWN_COLUMNS: usize = 100;
 
-/// How many columns before the error are shown when a line is shortened.
+/// When a long source line is shortened, at most this many columns remain to the left of the error.
 const LEAD_COLUMNS: usize = 30;
 
 /// The maximum distance, in bytes, to search from the error for the start and the end of its line.

@@ -58,7 +58,7 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds whose names must not be mistaken for secret fields.
+/// Resource kinds that may appear as a YAML key without making the lines below them secret.
 ///
 /// Logs hide everything under a YAML key that is missing from [`HARMLESS`]. But in a graph file, a
 /// line such as `timer:` only starts the list of resources of that kind. Other kinds, such as
@@ -130,7 +130,7 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
 struct Indent {
     /// The column of the dash, if the line starts a list item.
     item: Option<usize>,
-    /// The column of the field or text.
+    /// The column at which the line's content starts, after the indentation and any list dashes.
     field: usize,
 }
 

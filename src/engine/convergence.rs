@@ -10,7 +10,7 @@ pub(super) struct ConvergenceTimer {
     idle_time: Option<Duration>,
     /// Start of the current idle period.
     idle_since: Option<Timestamp>,
-    /// Whether the engine last reported that it had converged.
+    /// The value in the latest [`Command::Converged`], or `false` if none was sent yet.
     converged: bool,
 }
 

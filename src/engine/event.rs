@@ -26,8 +26,8 @@ impl Timestamp {
 pub struct VertexId {
     /// The kind and name of the resource.
     pub resource: ResourceId,
-    /// The engine numbers the graphs that it loads. This field says in which graph the resource was
-    /// added or last replaced.
+    /// The sequence number of the graph in which the resource was added or last replaced. Each
+    /// graph that the engine loads gets a higher number.
     pub generation: u64,
 }
 
@@ -112,7 +112,7 @@ pub enum Command {
     },
     /// Cancel this run. The engine still expects its result.
     Cancel {
-        /// The vertex that runs.
+        /// The vertex whose run is to be cancelled.
         vertex: VertexId,
         /// The run to cancel.
         run: RunId,

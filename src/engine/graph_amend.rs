@@ -21,8 +21,9 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // `event_is_change` affects whether the outgoing edges notify. If its value has
-                // changed, the edges must be rebuilt, so return `None`.
+                // Some resources, such as timers, count each watch event as a change. Every edge
+                // from such a resource refreshes its successor. If a resource gains or loses this
+                // property, its edges must be rebuilt, so return `None`.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);
@@ -37,7 +38,7 @@ impl Engine {
         Some(changed)
     }
 
-    /// Replaces the vertices in these slots with those of `new`.
+    /// Replaces the vertex at each index in `changed` with its version from the graph `new`.
     pub(super) fn replace_changed_slots(&mut self, now: Timestamp, new: &Graph, changed: &[usize]) {
         for at in changed {
             self.replace_slot(now, new, *at);

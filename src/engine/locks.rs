@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::spec::Semaphore;
 
-/// A position in the queues. Lower numbers come first.
+/// A number that gives a waiting vertex its place in the queue for a lock. The vertex with the
+/// lowest number is first in line.
 pub(super) type Ticket = u64;
 
 /// The state of one lock.

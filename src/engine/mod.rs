@@ -63,8 +63,8 @@ pub struct Engine {
     slots: Vec<VertexState>,
     /// The slot that the last lookup found. Most lookups ask for the same slot or the next one.
     last_found: usize,
-    /// The indexes in `slots` of the vertices that can start a run. They stay here while the engine
-    /// is paused.
+    /// The vertices that can start a run, each given by its index in `slots`. They stay in this set
+    /// while the engine is paused.
     ready: BTreeSet<usize>,
     /// The vertices whose state must be updated before [`Engine::step`] returns, as pairs of rank
     /// and index. The rank sorts predecessors first, so each vertex needs only one update.
@@ -76,7 +76,8 @@ pub struct Engine {
     timers: Timers,
     /// Number of vertices in each state.
     tally: Tally,
-    /// Number of failed vertices that will be retried a limited number of times.
+    /// How many failed vertices are waiting for a retry. Vertices that retry forever are not
+    /// counted.
     limited_retries: usize,
     /// Number of vertices whose current or next run is only a routine check, such as a poll.
     routine_checks: usize,
@@ -93,7 +94,7 @@ pub struct Engine {
     generation: u64,
     /// Number of the newest run.
     last_run: u64,
-    /// Commands of the current step.
+    /// The commands that the current call of [`Engine::step`] will return.
     commands: Vec<Command>,
 }
 
@@ -274,8 +275,8 @@ impl Engine {
         }
     }
 
-    /// Brings the engine's bookkeeping in line with the state of one vertex. This covers the set
-    /// `ready`, the lock queues, the counts of retries and routine checks, and the timers.
+    /// Updates the set `ready`, the lock queues and the timers to match the state of one vertex.
+    /// Also updates the counts of retries and routine checks.
     fn update_queues(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         if !slot.is_ready() {
@@ -348,7 +349,7 @@ impl Engine {
         self.convergence.is_converged()
     }
 
-    /// The running graph; `None` before the first one.
+    /// The running graph, or `None` if the engine has not received a graph yet.
     pub fn graph(&self) -> Option<&Arc<Graph>> {
         self.graph.as_ref()
     }

@@ -6,12 +6,12 @@ use super::{RunId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) id: RunId,
-    /// The value of the vertex's counter `reasons` when this run started. Each trigger, such as a
-    /// watch event, increments that counter. If the counter is higher when this run ends, the
+    /// How many triggers, such as watch events, the vertex had received when this run started. The
+    /// vertex counts them in its field `reasons`. If that count is higher when this run ends, the
     /// vertex must run again.
     pub(super) covered_reasons: u64,
-    /// The resource changed before this run, and its successors still need to be notified. The flag
-    /// is moved here from the vertex when the run starts.
+    /// Whether the successors still have to be notified of an earlier change to the resource. The
+    /// flag is moved here from the vertex when the run starts.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,
@@ -25,7 +25,7 @@ pub(super) struct Run {
     pub(super) from_echo: bool,
 }
 
-/// Activity of a vertex.
+/// Says whether a vertex is idle or running.
 #[derive(Clone, Debug)]
 pub(super) enum Phase {
     Idle,

@@ -16,7 +16,8 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Changes the timer of the vertex in a slot.
+    /// Sets the timer of one vertex to the time `new`, or cancels the timer if `new` is `None`. The
+    /// parameter `at` is the vertex's index, and `alarm` is the vertex's own copy of the timer.
     pub(super) fn set_timer(
         &mut self,
         at: usize,
@@ -46,10 +47,11 @@ impl Timers {
         self.removed_runs.remove(&(due, resource.clone()));
     }
 
-    /// Records that a wake-up has arrived, so that [`Timers::next_wake_up`] requests the next one.
+    /// Records that the agent has woken the engine, as the engine had requested. The next call of
+    /// [`Timers::next_wake_up`] can then make a new request.
     ///
-    /// This may repeat a request, if the wake-up came late and was meant for an earlier one. That
-    /// is harmless, because each request replaces the previous one.
+    /// A late wake-up may belong to an older request. The engine then repeats its current request.
+    /// That is harmless, because each request replaces the previous one.
     pub(super) fn woken(&mut self) {
         self.requested = None;
     }
@@ -63,8 +65,8 @@ impl Timers {
         })
     }
 
-    /// Pops the next expired deadline of a leftover run, and returns the run's resource. A run is
-    /// left over if its vertex was removed or replaced while it ran.
+    /// Finds a run that has timed out after its vertex was removed or replaced. Removes the run's
+    /// timer, and returns the run's resource.
     pub(super) fn next_removed_run(&mut self, now: Timestamp) -> Option<ResourceId> {
         let due = self.removed_runs.first().is_some_and(|(due, _)| *due <= now);
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)

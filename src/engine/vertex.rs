@@ -24,7 +24,7 @@ pub(super) const EXPECTED_AFTER: u8 = 3;
 pub(super) enum Watch {
     /// The engine has requested the watch, and does not know yet whether it was set up.
     Arming,
-    /// The watch reports all events.
+    /// The watch is active, and misses no event from now on.
     Armed,
     /// The watch could not be set up or was lost, for this reason.
     Broken(String),
@@ -57,29 +57,30 @@ pub(super) struct VertexState {
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
     pub(super) reasons: u64,
-    /// How many triggers have been handled, out of the total in the field `reasons`. A finished run
-    /// has handled all triggers that arrived before it started.
+    /// How many triggers this vertex has handled. A finished run has handled all triggers that
+    /// arrived before it started. While this count is below the field `reasons`, the vertex must
+    /// run.
     pub(super) covered_reasons: u64,
-    /// The refreshes that still need a successful run. The key is the resource that sent the
-    /// refresh. The value says when the refresh arrived, as a reading of the counter `reasons`. A
-    /// run handles only the refreshes that arrived before it started.
+    /// The refreshes that this vertex has received and not yet carried out successfully. The key is
+    /// the resource that sent the refresh. The value is the trigger count (the field `reasons`)
+    /// when the refresh arrived. A run handles only the refreshes that arrived before it started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
     /// The token bucket for the meta parameter `limit`, which limits how often an event can start a
     /// run.
     pub(super) bucket: Option<Box<TokenBucket>>,
-    /// Whether an event is waiting for the rate limit to allow a run. If something else triggers a
-    /// run first, the flag is cleared, because that run handles the event too.
+    /// Set while the run for an event is being delayed by the rate limit. If something else
+    /// triggers a run first, the flag is cleared, because that run handles the event too.
     pub(super) awaits_token: bool,
-    /// Whether the next watch event probably reports the last run's own change. Such an event is
-    /// called an echo, and is exempt from the rate limit. Never set for a polled resource, or after
-    /// a run that an echo triggered.
+    /// Set if the next watch event is expected to be an echo. For example, a run writes a file, and
+    /// the watch then reports that write. An echo is exempt from the rate limit. The flag is never
+    /// set for a polled resource, or after a run that an echo triggered.
     pub(super) expects_echo: bool,
     /// Set if the upcoming run is due to a presumed echo: a watch event that the previous run
     /// caused.
     pub(super) next_from_echo: bool,
-    /// The next poll, if the resource is polled.
+    /// When the next poll is due, or `None` if no poll is scheduled.
     pub(super) poll: Option<Timestamp>,
     pub(super) retries: Retries,
     /// When the timer of this vertex expires, as registered in [`super::timers::Timers`].
@@ -89,7 +90,8 @@ pub(super) struct VertexState {
     /// Set if the current or next run is only a routine check, such as a poll, and should find
     /// nothing to change.
     pub(super) routine_check: bool,
-    /// This vertex is included in the engine's count of routine checks.
+    /// Whether this vertex is included in the engine's counter `routine_checks`. That counter
+    /// covers the vertices whose current or next run is only a routine check, such as a poll.
     pub(super) counted_as_check: bool,
     /// Whether this vertex is included in the engine's counter `limited_retries`. That counter
     /// covers the vertices that have a retry scheduled, except for vertices that retry forever.
@@ -108,11 +110,13 @@ pub(super) struct VertexState {
     pub(super) rank: usize,
     pub(super) successors: Vec<Successor>,
     pub(super) predecessors: Vec<usize>,
-    /// Number of predecessors that are pending or running, or that may still be refreshed.
+    /// How many predecessors this vertex has to wait for. These are the pending and running
+    /// predecessors. A finished predecessor also counts while a refresh could still make it run
+    /// again.
     unfinished_predecessors: usize,
     /// Number of predecessors that failed or are blocked.
     failed_predecessors: usize,
-    /// Number of unfinished predecessors that may refresh this vertex.
+    /// How many of the unfinished predecessors have a `notify` edge to this vertex.
     unfinished_notifiers: usize,
     /// The effect of this vertex on its successors: they may run, must wait, or are blocked. The
     /// successors derive their counts of unfinished and failed predecessors from this value.
@@ -180,7 +184,8 @@ impl VertexState {
         self.refreshes.iter().filter(move |(_, event)| **event > begun).map(|(from, _)| from)
     }
 
-    /// The value of `reasons` when the latest run started.
+    /// How many triggers, such as watch events, this vertex had received when its latest run
+    /// started.
     fn reasons_at_latest_run(&self) -> u64 {
         match &self.phase {
             Phase::Running(run) => run.covered_reasons,
@@ -188,7 +193,7 @@ impl VertexState {
         }
     }
 
-    /// Restores a refresh from the resource `from`. The refresh was still pending before the agent
+    /// Queues a refresh that the resource `from` had sent to this vertex before the agent
     /// restarted.
     pub(super) fn refresh(&mut self, from: ResourceId) {
         if self.reasons <= self.reasons_at_latest_run() {
@@ -351,7 +356,8 @@ impl VertexState {
             && self.failed_predecessors == 0
     }
 
-    /// Enters a state that [`Self::derive`] returned.
+    /// Puts the vertex into a new state, and records the time of the change. The caller computes
+    /// the state with [`Self::derive`].
     pub(super) fn enter(&mut self, state: State, now: Timestamp) {
         self.state = state;
         self.since = now;
@@ -421,7 +427,8 @@ impl VertexState {
         self.predecessor_moved(SuccessorGate::Open, gate, notify);
     }
 
-    /// Updates the counts after the state of a predecessor changed.
+    /// Updates this vertex's counts of unfinished and failed predecessors after one predecessor has
+    /// changed its state.
     pub(super) fn predecessor_moved(
         &mut self,
         old: SuccessorGate,

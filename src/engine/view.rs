@@ -26,7 +26,7 @@ pub enum State {
     Blocked,
 }
 
-/// All states, in the order for output.
+/// Every state that a vertex can be in.
 const STATES: [State; 6] =
     [State::Pending, State::Running, State::Ok, State::WouldChange, State::Failed, State::Blocked];
 
@@ -153,7 +153,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Whether no vertex has failed or is blocked.
+    /// Returns true if the graph has no failed vertices and no blocked vertices.
     pub fn is_clean(&self) -> bool {
         self.failed.is_empty() && self.blocked.is_empty()
     }

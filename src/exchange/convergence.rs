@@ -23,7 +23,7 @@ pub struct ConvergenceRecord {
     pub generation: u64,
     /// The digest of the exports that the host has received.
     pub exports: String,
-    /// Whether nothing is pending or running on the host.
+    /// True if the host has converged: it has no pending or running resources.
     pub converged: bool,
     /// The deploy that the host runs. Absent for agents that are too old to support deploys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,11 +38,11 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The ID of the newest rolled-back deploy that targets this host. The host reports the ID to
-    /// confirm that it has processed the rollback.
+    /// Confirms that the host has processed a rollback, by giving the ID of the deploy that was
+    /// rolled back. If several of the host's deploys were rolled back, this is the highest ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
-    /// The newest deploy, if the host cannot use it.
+    /// The deploy that the host should run but has rejected, or `None` if there is no such deploy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<RejectedDeploy>,
     /// The names of up to [`FAILED_MAX`] failed resources. Error messages are omitted, because they
@@ -109,7 +109,8 @@ impl ConvergenceRecord {
     }
 }
 
-/// Computes one host's share of the checksum over all exports.
+/// Computes a checksum that identifies the state of one host's exports. The checksums of all hosts
+/// are added up and passed to [`digest_of_sets`].
 /// - `revision` identifies the version of the host's exports. It is the revision of the host's
 ///   publisher record, which is rewritten whenever the exports change.
 /// - `flags[0]` is true if the host's agent is online and the host is not decommissioned.
@@ -126,13 +127,13 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
 /// because each host reads only the resource kinds that it collects.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
-    // Shorten the digest, because every host writes it to the store. Half of the checksum is enough
-    // to rule out accidental matches.
+    // Every host writes the digest to the store, so shorten it to save space. Half of the checksum
+    // is enough to rule out accidental matches.
     text.truncate(32);
     text
 }
 
-/// A host that has not converged with the cluster yet.
+/// A host that keeps the cluster from converging, for example because it is still busy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Missing {
     /// The name of the host.

@@ -39,7 +39,8 @@ impl Address {
     }
 }
 
-/// A channel and a kind. This is the smallest group of exports that a host can watch.
+/// The group of all exports that have the same channel and resource kind. This is the smallest
+/// group of exports that a host can watch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExportTopic {
     /// The channel.
@@ -107,7 +108,7 @@ pub struct Export {
     pub to: HostSelector,
 }
 
-/// The cluster-wide settings and status of one host.
+/// What the cluster knows about one host: its labels and its status.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct HostInfo {
     /// The labels that an operator has set on the host.

@@ -61,7 +61,7 @@ pub fn parse(text: &[u8]) -> Option<Vec<KnownMember>> {
 mod tests {
     use super::*;
 
-    /// A file of version 1.
+    /// The content of a `members.json` file in format version 1.
     const STORED: &str = r#"{"v":1,"members":[{"id":"8e9e05c52164694d","host":"h1","votes":true,
         "client":["http://10.0.0.1:2379"],"peer":["http://10.0.0.1:2380"]}]}"#;
 

@@ -70,16 +70,18 @@ pub struct Member {
 /// The cluster at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
-    /// The status of this host's own member.
+    /// The status of the etcd member that runs on this host.
     pub own: MemberStatus,
-    /// The records, all at one revision.
+    /// The records that the cluster keeps in the store, such as its desired size. All were read at
+    /// the same store revision.
     pub records: Records,
     /// The members.
     pub members: Vec<Member>,
 }
 
 impl Topology {
-    /// Finds a member's host, using the member's nomination, name or peer URL.
+    /// Finds the name of the host on which an etcd member runs. Tries the record that asked a host
+    /// to start the member, then the member's name, then its peer URL.
     pub fn host_of(&self, id: u64) -> String {
         let mut orders = self.records.nominations.iter();
         if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {

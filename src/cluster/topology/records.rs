@@ -22,11 +22,11 @@ pub struct Versioned<T> {
     pub record: T,
     /// The store revision at which the record was written.
     pub revision: i64,
-    /// The lease that the record is bound to.
+    /// The etcd lease of the record's key, or `None` if the key has no lease.
     pub lease: Option<LeaseId>,
 }
 
-/// One kind of record, by host.
+/// Maps each host name to the record of type `T` about that host.
 pub type ByHost<T> = BTreeMap<String, Versioned<T>>;
 
 /// The records that were read from the store. A field is empty if its key prefix was not requested.
@@ -42,8 +42,8 @@ pub struct Records {
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,
-    /// The record that explains why the controller makes no further change. It is the largest
-    /// record, so it is kept unparsed until needed.
+    /// The record in which the controller explains why it currently leaves the membership as it is.
+    /// This is the largest record, so it is kept unparsed until needed.
     pub decision: Option<Entry>,
     /// The client URLs of the voters.
     pub endpoints: Option<Versioned<EndpointsRecord>>,
@@ -53,9 +53,9 @@ pub struct Records {
     pub hosts: ByHost<HostRecord>,
     /// Hosts that offer to run etcd.
     pub volunteers: ByHost<VolunteerRecord>,
-    /// The pending requests for members to leave the cluster.
+    /// The pending requests to remove a host's etcd member from the cluster.
     pub leaves: ByHost<LeaveRecord>,
-    /// Nominations of hosts as members.
+    /// The records that tell a host to start etcd as a new member.
     pub nominations: ByHost<NominateRecord>,
     /// Planned absences.
     pub away: ByHost<AwayRecord>,
@@ -88,7 +88,8 @@ impl Records {
         ]
     }
 
-    /// Prefixes of the records that are needed for reports and for checking requests.
+    /// The key prefixes that the agent reads to answer a request about the cluster, such as a
+    /// status query.
     pub fn for_requests() -> Vec<String> {
         vec![
             keys::cluster(),

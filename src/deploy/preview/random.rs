@@ -18,7 +18,8 @@ use crate::exchange::site::hosts::{HostRecord, SiteRecords, host_key, hosts_pref
 use crate::store::memory::MemoryStore;
 use crate::store::{Op, Store, Txn};
 
-/// How many directories are tested if `QUORATE_CASES` is not set.
+/// The default number of test cases, each of which deploys a random directory. `QUORATE_CASES`
+/// overrides the number.
 const CASES: u64 = 200;
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 const CHANNELS: [&str; 2] = ["default", "other"];

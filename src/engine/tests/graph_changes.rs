@@ -6,7 +6,7 @@ use super::super::{Event, State, Timestamp};
 use super::test_engine::{TestEngine, graph};
 use crate::spec::Fields;
 
-/// From `graph1a` to `graph1b`: file1 leaves, file2 stays and file3 is new.
+/// The new graph drops file1, keeps file2 and adds file3. Only file3 must run.
 #[test]
 fn graph_change_keeps_equal_vertices() {
     let mut world = TestEngine::settled("file1 file2 file1>file2");

@@ -9,7 +9,7 @@ fn at(millis: u64) -> Timestamp {
     Timestamp(Duration::from_millis(millis))
 }
 
-/// The next retry of the only vertex.
+/// The retry that is scheduled for the first vertex of the graph, if any.
 fn attempt(world: &TestEngine) -> Option<Attempt> {
     world.engine.vertices().next().unwrap().retry
 }

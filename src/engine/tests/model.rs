@@ -1,6 +1,6 @@
-//! A simple second scheduler that checks the engine. It does not use counters or queues to decide
-//! which vertices may run. After each step, it computes from scratch which commands were due, and
-//! reports any difference from the engine's commands.
+//! A simple reference scheduler against which the engine is checked. It does not use counters or
+//! queues to decide which vertices may run. After each step, it computes from scratch which
+//! commands were due, and reports any difference from the engine's commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) type CheckResult = Result<(), String>;
 /// The state of each vertex.
 pub(super) type States<'a> = BTreeMap<&'a ResourceId, State>;
 
-/// A run under way, as recorded in its vertex.
+/// What the model remembers about a vertex's current run.
 struct Running {
     run: RunId,
     started: u64,
@@ -49,8 +49,9 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket. Its level is stored as nanoseconds of refill time, so one token equals
-/// `limit.every`. The level is negative after tokens were taken in advance.
+/// A token bucket for the rate limit. The field `level` measures the content in nanoseconds. If the
+/// bucket gains one token per second, a level of 2 seconds means two tokens. The level is negative
+/// after tokens were taken in advance.
 struct Tokens {
     limit: Limit,
     level: i128,
@@ -90,8 +91,8 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// The last time that something triggered the vertex. The vertex must run if this is later than
-    /// the field `checked`, which is the start time of the last completed run.
+    /// When the vertex was last triggered. The vertex must run if this is later than the field
+    /// `checked`, which is the start time of the last completed run.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -103,8 +104,8 @@ pub(super) struct ModelVertex {
     pub(super) touched: u64,
     pub(super) started: u64,
     tokens: Option<Tokens>,
-    /// `Some` while the rate limit delays an event. The inner value says when the rate limit will
-    /// allow the next run, if that time is known.
+    /// Set while an event is being delayed by the rate limit. The inner value is the time at which
+    /// the next run is allowed, or `None` if that time is not known yet.
     pub(super) awaits_token: Option<Option<Timestamp>>,
     expects_echo: bool,
     next_from_echo: bool,
@@ -150,8 +151,9 @@ impl ModelVertex {
         }
     }
 
-    /// Triggers a run because of an event. This normally resets the retry count. A vertex with the
-    /// meta parameter `poll` keeps its count, since its events are just polls.
+    /// Makes this vertex due for a run after a watch event or a poll. This normally resets the
+    /// retry count. A vertex with the meta parameter `poll` keeps its count, since its events are
+    /// just polls.
     fn add_event(&mut self, clock: u64) {
         let used = self.used;
         self.add_reason(clock);

@@ -16,18 +16,19 @@ use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
 
 /// The names of all vertices. An edge always leads to a name later in this list.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-/// The index in `NAMES` of the vertex with the meta parameter `noop`.
+/// The vertex `NAMES[NOOP]` always has the meta parameter `noop`.
 const NOOP: usize = 2;
 /// The index in `NAMES` of the vertex that acts like a timer: each of its events is a change.
 const TICKS: usize = 1;
 
-/// Number of versions of a vertex. Each has its own meta parameters.
+/// Each vertex of a random graph comes in this many variants, called versions. The version number
+/// determines the vertex's meta parameters.
 const VERSIONS: usize = 5;
 
 /// Number of steps in a schedule, not counting the steps of `finish_schedule`.
 const STEPS: usize = 100;
 
-/// The end of a run.
+/// The result with which a run ends.
 #[derive(Clone, Copy, Debug)]
 enum End {
     Unchanged,
@@ -36,14 +37,14 @@ enum End {
     Failed,
 }
 
-/// One step of a schedule (a random test case). Some steps act on a vertex or on a run. Such a step
-/// carries a number, which selects one of the vertices or runs that currently exist. Every step is
-/// therefore valid in every state.
+/// One step of a random test case. A test case is also called a schedule. Some steps act on a
+/// vertex or on a run. Such a step carries a number, which selects one of the vertices or runs that
+/// currently exist. Every step is therefore valid in every state.
 #[derive(Clone, Copy, Debug)]
 enum Op {
     /// A new random graph.
     Graph(u64),
-    /// The current graph, with a change to one vertex or edge.
+    /// Adds, removes or changes one vertex or edge, and sends the resulting graph to the engine.
     Change(u64),
     SameGraph,
     Arm(usize),
@@ -102,7 +103,8 @@ fn op(dice: &mut Dice) -> Op {
     }
 }
 
-/// The description of a graph: versions of vertices, and the edges between them.
+/// Describes a test graph. The field `versions` says which variant of each vertex the graph
+/// contains, or `None` if the vertex is left out.
 #[derive(Clone, Default)]
 struct Plan {
     versions: [Option<i64>; NAMES.len()],
@@ -343,7 +345,8 @@ impl Schedule {
         Ok(())
     }
 
-    /// Answers all commands until the engine converges. Every run ends with the result `end`.
+    /// Plays the part of the agent until the engine converges: activates each watch, and ends each
+    /// run with the result `end`.
     ///
     /// If a vertex uses `poll`, the engine may never report convergence. In that case, it is enough
     /// that the engine has nothing to do at the moment, apart from routine checks such as polls.
@@ -391,7 +394,7 @@ impl Schedule {
     }
 }
 
-/// Plays a schedule. An error names the step.
+/// Runs the steps of one test case. If a step fails, the error says which step it was.
 fn play(ops: &[Op]) -> Result<(), String> {
     let mut trial = Schedule { model: Model::new(), plan: Plan::default() };
     for (step, op) in ops.iter().enumerate() {

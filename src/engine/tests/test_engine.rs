@@ -125,7 +125,7 @@ fn meta(text: &str, noop: bool) -> Meta {
     meta
 }
 
-/// The engine under test, with an agent that answers its commands.
+/// The engine under test, together with a fake agent that responds to the engine's commands.
 pub(super) struct TestEngine {
     pub(super) engine: Engine,
     pub(super) now: Timestamp,
@@ -225,7 +225,7 @@ impl TestEngine {
         self.finish(name, Err("out of order".into()));
     }
 
-    /// Ends all runs successfully until none is left.
+    /// Ends every run successfully, including the runs that the engine starts in response.
     pub(super) fn finish_all(&mut self) {
         while let Some(name) = self.runs.keys().next().cloned() {
             self.unchanged(&name);

@@ -176,7 +176,8 @@ fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     groups.into_values().collect()
 }
 
-/// Ensures that only one resource manages each path or line. If several resources compete:
+/// Ensures that only one resource manages each path, or each line of a file. If several resources
+/// compete:
 /// - A local resource always wins.
 /// - Otherwise, if exactly one of the competitors is already applied, it wins.
 /// - Otherwise, no resource wins.

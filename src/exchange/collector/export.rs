@@ -41,12 +41,13 @@ pub(super) fn opened(
     }
 }
 
-/// The values that templates can use, with and without the sealed fields.
+/// Two sets of variables for the templates of a collect rule. Only the second set includes the
+/// export's sealed (encrypted) fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// The values from the field `open`, plus the decrypted fields. Decrypted data must not leak
-    /// into logs. So a template may use these values only to fill a secret field, which is never
-    /// printed.
+    /// The template variables including the decrypted data, or `None` if nothing was decrypted.
+    /// Decrypted data must not leak into logs. So a template may use these variables only to fill a
+    /// secret field of the resource, which is never printed.
     pub(super) opened: Option<Vars<'a>>,
 }
 
@@ -64,7 +65,8 @@ impl<'a> TemplateValues<'a> {
 }
 
 impl OfferedExport<'_> {
-    /// The values that templates can use for this export on this host.
+    /// Builds the variables that a rule's templates can use when the host `me` collects this
+    /// export.
     pub(super) fn seen<'a>(&'a self, me: &'a ThisHost) -> TemplateValues<'a> {
         let open = self.subject();
         let opened = self.opened.as_ref().map(|fields| Subject { fields, ..open });
@@ -126,7 +128,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Whether this rule selected the candidate.
+    /// Whether the candidate was selected by the collect rule `rule`.
     pub(super) fn is_of(&self, rule: &FullRule) -> bool {
         self.rule.as_ref().is_some_and(|one| one.declared.id == rule.id)
     }

@@ -47,7 +47,7 @@ pub(super) fn all(
     }
 }
 
-/// The resource that the rule makes from these exports.
+/// Combines all exports that a `gather` rule has selected into one resource.
 fn one(
     context: &Context<'_>,
     rule: &Arc<CompiledRule>,

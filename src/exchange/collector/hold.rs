@@ -23,7 +23,7 @@ use crate::spec::{CollectRule, Fields, FullRule};
 /// `max_drop`. The rule's `hold` setting overrides this default.
 const HOLD: Duration = Duration::from_secs(600);
 
-/// The state of each rule, by its ID.
+/// Maps the ID of each collect rule to the state that decides whether the rule delays changes.
 #[derive(Clone, Default)]
 pub(super) struct Holds(BTreeMap<Arc<str>, Hold>);
 
@@ -46,10 +46,10 @@ struct Hold {
 struct SuddenDrop {
     /// The baseline for detecting a drop: the most recent number of exports that was accepted.
     good: usize,
-    /// After a sudden drop, the time until which the rule leaves its resources unchanged. When that
-    /// time has passed, the lower number of exports becomes the new baseline.
+    /// Set when the number of exports has suddenly dropped. The rule leaves its resources unchanged
+    /// until this time. Afterwards, the lower number of exports becomes the new baseline.
     until: Option<Duration>,
-    /// Whether an operator has allowed the drop with `quorate collect accept`.
+    /// Whether an operator has run `quorate collect accept` to approve the lower number of exports.
     accepted: bool,
 }
 
@@ -63,10 +63,10 @@ struct Settled {
 #[derive(Clone)]
 struct Change {
     exports: Vec<Judged>,
-    /// The times of the first and of the last change.
+    /// When the exports first changed, and when they last changed, during the current wait.
     first: Duration,
     last: Duration,
-    /// The time at which the rule will apply the changes.
+    /// When the wait ends and the collect rule starts to use the changed exports.
     due: Duration,
 }
 
@@ -94,8 +94,8 @@ impl Holds {
         self.0.values_mut().for_each(|hold| hold.settled = None);
     }
 
-    /// Lets the rule apply its current exports, even though their number has suddenly dropped. Has
-    /// no effect unless the rule has detected such a drop.
+    /// Approves a sudden drop in the number of exports, so that the collect rule stops keeping its
+    /// previous resources. Has no effect unless the rule has detected such a drop.
     pub(super) fn accept(&mut self, rule: &str) {
         if let Some(hold) = self.0.get_mut(rule).filter(|hold| hold.drop.until.is_some()) {
             hold.drop.accepted = true;
@@ -114,7 +114,7 @@ impl Holds {
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
     }
 
-    /// Whether a rule waits for more changes.
+    /// Whether any collect rule is delaying changed exports because of its `wait` setting.
     pub(super) fn is_waiting(&self, now: Duration) -> bool {
         self.end_of_waits(now).next().is_some()
     }
@@ -279,8 +279,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether every host that exports this resource is barred. A host is barred if it is
-/// decommissioned, or if the export policy denies its export.
+/// Whether this resource comes only from hosts whose exports must be ignored. That applies to a
+/// decommissioned host, and to a host whose export is denied by the export policy.
 ///
 /// The policy is not checked if the rule renames or gathers exports. The check needs the name of
 /// the export, and with such a rule, the resource may have a different name.
@@ -305,8 +305,8 @@ fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> boo
         })
 }
 
-/// Whether the rule still permits a resource that it made earlier. The rule may have been edited
-/// since then, for example to shorten its `allow` list.
+/// Whether the collect rule still permits a resource that it collected earlier. The rule may have
+/// been edited since then, for example to shorten its `allow` list.
 pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool {
     let declared = &rule.declared;
     let fits = match &declared.gather {
@@ -318,7 +318,7 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
         && (!powerful || declared.allow.contains(&Consent::Power))
 }
 
-/// Implements `gone: freeze`: such a rule keeps a resource after its export has disappeared.
+/// Keeps the resources whose exports have disappeared, for rules with `gone: freeze`.
 ///
 /// An export can also be missing from `candidates` because it was rejected. The rule gives up the
 /// resource if the export was rejected for one of these reasons:

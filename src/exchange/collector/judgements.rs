@@ -33,10 +33,11 @@ impl Verdict {
     }
 }
 
-/// An export with all its verdicts.
+/// An export, and what the collect rules decided about it. Several rules can select the same
+/// export, so there is a list of decisions.
 pub(super) type Judged = (Arc<Export>, Arc<[Verdict]>);
 
-/// The latest verdicts on all exports.
+/// A cache of what the collect rules last decided about each export.
 #[derive(Clone, Default)]
 pub(super) struct Judgements(Vec<Judged>);
 
@@ -57,8 +58,9 @@ impl Judgements {
         let mut known = self.0[between.clone()].iter().cloned().peekable();
         let mut judged = 0;
         let new = exports[head..exports.len() - tail].iter().map(|export| {
-            // Both lists are sorted by address. With unsorted lists, the result would still be
-            // correct, but `judge` would be called more often.
+            // The cached exports (`known`) and the new exports are both sorted by address. If they
+            // were unsorted, the result would still be correct, but `judge` would be called more
+            // often.
             while known.next_if(|(old, _)| old.address < export.address).is_some() {}
             known.next_if(|(old, _)| Arc::ptr_eq(old, export)).unwrap_or_else(|| {
                 judged += 1;
@@ -70,28 +72,30 @@ impl Judgements {
         judged
     }
 
-    /// All exports with their verdicts, in the order of the exports.
+    /// All exports with their verdicts, in the order in which [`Self::update`] received them.
     pub(super) fn all(&self) -> &[Judged] {
         &self.0
     }
 }
 
-/// The verdicts, grouped by their result.
+/// The exports, grouped by what the collect rules decided about them.
 pub(super) struct Sorted<'a> {
     pub(super) candidates: Vec<Candidate>,
     pub(super) held: Vec<HeldExport>,
-    /// The sealed exports whose `to` does not include this host. They are not in `held`.
+    /// The exports that are encrypted and addressed only to other hosts. They are not in the list
+    /// `held`.
     pub(super) sealed_for_others: Vec<HeldExport>,
     /// How many exports each rule selected.
     pub(super) counts: Vec<usize>,
-    /// The exports that each rule gathers.
+    /// One list per rule, with the exports that the rule combines into one resource (`gather`).
     pub(super) gathered: Vec<Vec<&'a Export>>,
 }
 
 impl<'a> Sorted<'a> {
-    /// Sorts the exports by what the rules decided: selected, gathered or not applied. A rule with
-    /// a `wait` setting may still be ignoring the latest changes. For such a rule, the function
-    /// uses the earlier decisions, which the caller passes in `waiting`.
+    /// Groups the exports by what the rules decided. An export can become a resource of its own, be
+    /// combined with other exports (`gather`), or not be applied. A rule with a `wait` setting may
+    /// still be ignoring the latest changes. For such a rule, the function uses the earlier
+    /// decisions, which the caller passes in `waiting`.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -129,10 +133,12 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // Exports that are encrypted for other hosts get their own list. But an excluded
-                // export (XC14) always goes into the list `held`. A rule with `gone: freeze` keeps
-                // a resource after its export has disappeared. It must not keep the resource of an
-                // excluded export, and `hold::freeze` searches only `held` for such exports.
+                // An export that is not applied goes into the list `held`. If it is encrypted for
+                // other hosts, it goes into `sealed_for_others` instead.
+                //
+                // An excluded export (XC14) goes into `held` even then. A rule with `gone: freeze`
+                // must give up the resource of an excluded export, and `hold::freeze` looks for
+                // such exports only in `held`.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

@@ -16,7 +16,7 @@ use crate::kind::file::result_path;
 use crate::spec::rule::Consent;
 use crate::spec::{CollectRule, Value};
 
-/// All legacy rules of one kind, merged into one.
+/// The result of merging all legacy rules that collect the same resource kind.
 #[derive(PartialEq)]
 pub(super) struct MergedRule {
     kind: String,
@@ -32,8 +32,8 @@ impl MergedRule {
     }
 }
 
-/// Merges the legacy rules for each resource kind. Reports mistakes in the rules through
-/// `messages`.
+/// Merges the legacy rules (`collect` rules in mgmt's format) into one rule per resource kind.
+/// Reports mistakes in the rules through `messages`.
 pub(super) fn one_per_kind<'a>(
     rules: &'a [CollectRule],
     messages: &mut Vec<String>,

@@ -52,7 +52,7 @@ pub use self::removal::{read_removals, write_removals};
 use self::rule::CompiledRule;
 use self::trace::Trace;
 
-/// The input of one step.
+/// The input for one call of [`Collector::step`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
     /// The graph file. If this is the same pointer as in the previous step, the file has not
@@ -113,16 +113,18 @@ impl Default for KnownExports {
 /// [`Collector::step`], so the cost of a call depends only on what has changed.
 #[derive(Clone, Default)]
 pub struct Collector {
-    /// The parsed graph file of the last step.
+    /// The parsed graph file from the previous call of [`Collector::step`].
     program: Weak<Program>,
-    /// This host's identity and the site settings in the last step.
+    /// This host's identity and the site settings (host labels and export policy), from the
+    /// previous call of [`Collector::step`].
     place: Option<(ThisHost, Arc<Site>)>,
     /// The part of the graph file that applies on this host. `None` if the whole file applies.
     program_here: Option<Arc<Program>>,
     rules: Arc<Rules>,
     judgements: Judgements,
     holds: Holds,
-    /// The resources of the graph file and the objects that they manage. Computed on first use.
+    /// Everything that the local graph file manages, such as paths and store keys. Computed on
+    /// first use.
     occupied: Arc<OnceLock<Occupied>>,
     /// Resources that were collected before the agent restarted. They must be removed when no host
     /// exports them any more.
@@ -130,9 +132,9 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector. The parameter `pending_removals` holds the removals that the agent
-    /// saved before it restarted. The collector carries out such a removal once the matching export
-    /// is withdrawn.
+    /// Creates a collector. The parameter `pending_removals` says how to remove the resources that
+    /// the agent collected before it restarted. The collector removes such a resource once its
+    /// export is withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -239,7 +241,7 @@ fn compile_policy(policy: &Policy) -> Result<Judge, String> {
     policy.judge()
 }
 
-/// The collect rules of this host and the export policy, in compiled form.
+/// The compiled export policy, and this host's compiled collect rules.
 struct Rules {
     /// The rules, in the order of the graph file.
     all: Vec<Rule>,
@@ -325,7 +327,7 @@ impl Rule {
     }
 }
 
-/// Data that all parts of one step use.
+/// The data that the helper functions share during one call of [`Collector::step`].
 struct Context<'a> {
     me: &'a ThisHost,
     site: &'a Site,
@@ -354,8 +356,8 @@ impl<'a> Context<'a> {
 }
 
 impl Context<'_> {
-    /// Decides which resources to apply, and why the other exports are not applied. The parameter
-    /// `judged` contains the verdict of the collect rules on each export.
+    /// Decides which exports become resources, and gives a reason for each export that is not
+    /// applied. The parameter `judged` contains the verdict of the collect rules on each export.
     fn collect(
         &self,
         judged: &[judgements::Judged],

@@ -9,22 +9,25 @@ use crate::ident::ResourceId;
 use crate::kind;
 use crate::spec::Fields;
 
-/// The resources of the graph file and the objects that they manage.
+/// Everything that the local graph file manages: its resources, their paths, and other objects such
+/// as store keys.
 pub(super) struct Occupied {
     pub(super) fields: BTreeMap<ResourceId, Fields>,
     pub(super) targets: BTreeMap<PathBuf, ResourceId>,
-    /// Managed objects that are not paths.
+    /// The managed objects other than paths, such as the store key of a `kv` resource.
     things: BTreeSet<Subject>,
 }
 
-/// An object that a resource manages, regardless of the resource's name.
+/// The object that a resource manages, such as a file. Two resources with different names can
+/// manage the same object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// A path. Resources of different kinds can conflict over it.
+    /// A whole file or directory. Two resources with the same path conflict even if their kinds
+    /// differ.
     Path(PathBuf),
     /// A part of a file, such as one line. Other resources can manage other parts of this file.
     Part(PathBuf, String),
-    /// An object that is not a path, for example a store key. The fields are the resource kind and
+    /// An object outside the file system, such as a store key. The fields are the resource kind and
     /// the object's name.
     Thing(&'static str, String),
 }
@@ -63,7 +66,7 @@ impl Subject {
 }
 
 impl Occupied {
-    /// Everything that the program manages on this host.
+    /// Lists everything that the parsed graph file manages on this host.
     pub(super) fn of(program: &Program) -> Self {
         let (fields, targets, things) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         let mut occupied = Occupied { fields, targets, things };

@@ -59,7 +59,8 @@ pub(super) fn apply(
     }
 }
 
-/// The edges of all rules. The caller must already have checked them for cycles.
+/// Builds the graph edges that the collect rules declare with `before`, `after` and `notify`. The
+/// caller must already have checked these edges for cycles.
 pub(super) fn of(rules: &Rules, resources: &[Collected]) -> Vec<EdgeSpec> {
     full(rules).flat_map(|rule| of_rule(rule, resources)).collect()
 }

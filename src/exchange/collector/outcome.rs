@@ -1,4 +1,4 @@
-//! The results of the rules: resources, and the reasons why exports were not applied.
+//! The results of the collect rules: resources, and the reasons why exports were not applied.
 
 use std::fmt;
 use std::time::Duration;
@@ -89,17 +89,18 @@ impl fmt::Display for ReasonCode {
 pub struct HeldExport {
     /// The kind and name that the resource would have on this host.
     pub id: ResourceId,
-    /// The hosts that export it.
+    /// The hosts that export the resource.
     pub from: Vec<HostName>,
     /// The message code that says why the export was not applied, such as XC01.
     pub code: ReasonCode,
-    /// The reason. This is the whole line `CODE SUBJECT: TEXT[; ACTION][ (rule ID)]`.
+    /// The complete message for the user. It has the form `CODE SUBJECT: TEXT`, optionally followed
+    /// by `; ACTION` and `(rule ID)`.
     pub message: String,
 }
 
 impl HeldExport {
-    /// Whether this host may have applied the export earlier, before the current problem arose. If
-    /// so, a file from that time may still exist, and `purge` must not remove the file.
+    /// Whether this host may have applied an earlier version of the export. If so, a file from that
+    /// time may still exist, and `purge` must not remove the file.
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
@@ -154,9 +155,9 @@ pub struct Collection {
     /// The time at which the caller must run the next step, even if no input changes. The clock is
     /// the same as for the `now` argument of [`super::Collector::step`].
     pub next_look: Option<Duration>,
-    /// Instructions for removing the collected resources, which the agent saves on disk. An export
-    /// may be withdrawn while the agent is stopped. After a restart, the agent uses this list to
-    /// remove the resource that came from that export.
+    /// A list that says how to remove the collected resources. The agent saves the list on disk,
+    /// because an export may be withdrawn while the agent is stopped. After a restart, the agent
+    /// uses the list to remove the resource that came from that export.
     pub pending_removals: Vec<Collected>,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,

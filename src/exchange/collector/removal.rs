@@ -177,7 +177,8 @@ fn removal(
             // decryption key to apply it. Stop managing the resource, and leave its file or other
             // object in place.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
-            // The export is now excluded for this host. Treat it like a withdrawn export.
+            // The policy now denies the export, its host is decommissioned, or it is no longer
+            // addressed to this host. Treat it like a withdrawn export.
             ReasonCode::Xc14 => {}
             _ if held.id == one.id => return Removal::Forgotten,
             _ => {}
@@ -227,7 +228,7 @@ pub(super) fn pending(
     all
 }
 
-/// The version of the stored list of pending removals.
+/// The format version of the file that lists the pending removals.
 const VERSION: u64 = 1;
 
 #[derive(Serialize, Deserialize)]

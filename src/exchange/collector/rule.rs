@@ -33,7 +33,8 @@ pub(super) struct CompiledRule {
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
-    /// `within` as a normalised path. A running resource can access only the files below this path.
+    /// The directory that the rule confines its resources to, as a normalised path. A running
+    /// resource can access only the files below this directory.
     pub(super) fence: Option<Arc<Path>>,
     /// The hosts that win a conflict, in order of preference.
     pub(super) preferred: Option<Globs>,
@@ -303,9 +304,9 @@ fn make(
     }
     let mut fields = one.fields()?.clone();
     let dropped = keep(&said.take, &mut fields);
-    // `given` tracks which of the fields the exporting host can influence. These fields are later
-    // checked for risky values, which the rule must permit in its `allow` list. A literal value
-    // that the rule sets itself is trusted.
+    // The map `given` holds the fields whose values the exporting host can influence. These fields
+    // are later checked for risky values, which the rule must permit in its `allow` list. A literal
+    // value that the rule sets itself is trusted.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;

@@ -18,7 +18,7 @@ use crate::ident::ResourceId;
 use crate::matching::{Globs, ThisHost};
 use crate::spec::HostSelector;
 
-/// The explanation for one export.
+/// Explains why this host did or did not apply one export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explained {
     /// The exporting host.
@@ -29,7 +29,7 @@ pub struct Explained {
     pub kind: String,
     /// The name under which the export is published.
     pub name: String,
-    /// The store revision of the last change.
+    /// The store revision at which the export last changed.
     pub revision: i64,
     /// `rbac` if etcd authentication confirms that the exporting host wrote the export, otherwise
     /// `no`.
@@ -152,7 +152,8 @@ pub fn text(all: &[Explained], in_full: bool) -> String {
 /// A human-readable log of how the rules evaluated one export.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
-    /// A label and a text for each step, in order.
+    /// One line for each step of the evaluation, in order. A line has a keyword, such as `set`, and
+    /// a description.
     lines: Vec<(String, String)>,
     /// The first rule that did not select the export, and the condition that failed.
     pub(super) nearest: Option<(String, String)>,

@@ -6,12 +6,12 @@ use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
 use crate::store::LeaseId;
 
-/// The agent that wants to publish.
+/// Identifies an agent that wants to publish exports under its host's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentInstance {
-    /// The ID of the agent's state directory.
+    /// A random UUID that is saved in the agent's state directory, and so survives restarts.
     pub instance: String,
-    /// The ID of the agent's process.
+    /// A random UUID that the agent generates each time it starts.
     pub run: String,
     /// The revision at which the cluster reserved the host name for this agent. `None` while the
     /// agent has no such claim.
@@ -33,7 +33,7 @@ impl AgentInstance {
 /// Another agent that uses this host's name and owns the host's presence record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rival {
-    /// An agent with another state directory.
+    /// An agent that uses the same host name, but has a different state directory.
     Instance(String),
     /// Another process with a copy of this agent's state directory.
     Copy,
@@ -44,12 +44,12 @@ pub enum Rival {
 /// Says who owns this host's presence record. That record is the key that marks the host as online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
-    /// The record belongs to this agent, which may have written it before a restart. The agent
+    /// This agent wrote the presence record, either in this process or before a restart. The agent
     /// keeps the session ID from the record, so that its exports stay live.
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,
-        /// The session to continue.
+        /// The session ID in the presence record, which the agent continues to use.
         session: String,
         /// The revision of the presence record.
         revision: i64,
@@ -58,8 +58,8 @@ pub enum PresenceState {
     /// agent. This happens when a host is reinstalled, or when a snapshot is restored on a new
     /// machine.
     Inherited {
-        /// The predecessor's session ID. This agent continues under the same ID, so that the old
-        /// exports do not expire before they are replaced.
+        /// The session ID of the agent that had the host name before. This agent continues under
+        /// the same ID, so that the old exports do not expire before they are replaced.
         session: String,
         /// The revision of the presence record.
         revision: i64,
@@ -67,13 +67,14 @@ pub enum PresenceState {
     /// This agent may write the record, because the record is missing or has no lease. A record
     /// without a lease does not prove that an agent is alive.
     Free {
-        /// The revision of the key that has to be replaced, if there is one.
+        /// The revision of the existing presence record, which this agent will overwrite. `None` if
+        /// the record is missing.
         replaces: Option<i64>,
     },
     /// Another agent owns the record. This agent publishes nothing until the other agent has
     /// stopped.
     Taken {
-        /// The other agent.
+        /// The agent that owns the presence record.
         by: Rival,
     },
 }

@@ -35,8 +35,8 @@ pub struct WantedExport {
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
-    /// The local resource whose run must start before the export is published. Until then, the
-    /// store keeps the earlier version of this export.
+    /// Set if publishing has to wait until this local resource starts to run. Until then, the store
+    /// keeps the earlier version of the export.
     pub awaits: Option<ResourceId>,
 }
 

@@ -12,9 +12,9 @@ use super::record::{GENERATION_MAX, VERSION, json, sha256};
 /// Identifies the agent that publishes a host's exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// The ID of the agent's state directory.
+    /// A random UUID that is saved in the agent's state directory, and so survives restarts.
     pub instance: String,
-    /// The ID of the agent's process.
+    /// A random UUID that the agent generates each time it starts.
     pub run: String,
     /// The session ID. A restarted agent keeps its session ID if the host's presence record has not
     /// expired yet.
@@ -39,9 +39,9 @@ impl Session {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publisher {
     v: u64,
-    /// The state directory ID of the agent that wrote this record.
+    /// Identifies the agent that wrote this record, by the UUID saved in its state directory.
     pub instance: String,
-    /// The ID of the process that wrote this record.
+    /// Identifies the process that wrote this record, by a random UUID that is new at each start.
     pub run: String,
     /// The ID of the session that wrote this record. The session lasts as long as the host's
     /// presence record has the same ID. During that time, the host's exports are live.
@@ -50,7 +50,7 @@ pub struct Publisher {
     /// higher generation belong to a set that is still being written.
     #[serde(rename = "gen")]
     pub generation: u64,
-    /// The number of records in the set.
+    /// How many exports the host has published in this generation.
     pub count: usize,
     /// The digest of the set of exports. The digest is used only for display.
     pub digest: String,

@@ -10,20 +10,21 @@ use crate::store::PREFIX;
 /// The key segment for export records. Like the segments in the next constants, it comes directly
 /// after [`PREFIX`].
 const RECORD: &str = "x";
-/// The key segment for publisher records. A publisher record describes all exports of a host.
+/// The part of a store key that marks a publisher record, which summarises all exports of a host.
 const PUBLISHER: &str = "xo";
 /// The key segment for presence records. A presence record shows that a host is online.
 const PRESENCE: &str = "s";
-/// The key segment for bodies. A body holds export fields that are too large for their record.
+/// The key segment for export fields that are too large to fit into the export's record. Such
+/// separately stored fields are called a body.
 const BODY: &str = "xb";
 /// The key segment for the settings that operators have given a host, such as labels.
 const HOST: &str = "h";
 /// The key segment for the convergence records of hosts.
 const CONVERGENCE: &str = "conv";
-/// The key segment under which each host publishes its public encryption key.
+/// The part of a store key that marks the record with a host's public encryption key.
 const SEAL: &str = "sk";
 
-/// A parsed key of the exchange.
+/// Says which record a store key refers to, for the records that hosts use to exchange exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
     /// A record of one export.
@@ -35,22 +36,23 @@ pub enum Key {
     /// A key that keeps a host's exports live after the host has gone offline. The number is the
     /// length of this period, in seconds.
     Lifetime(HostName, u64),
-    /// An operator's record about a host.
+    /// The settings that operators have given a host, such as its labels.
     Host(HostName),
 }
 
-/// The prefix of all records in a topic, from all hosts.
+/// The key prefix for all exports with the given channel and kind, whichever host published them.
 pub fn slot_prefix(slot: &ExportTopic) -> String {
     let [channel, kind] = [&slot.channel, &slot.kind].map(|part| encode_segment(part));
     format!("{PREFIX}{RECORD}/{channel}/{kind}/")
 }
 
-/// The prefix of the records of one host in a topic.
+/// The key prefix for the exports that the host `from` has published with the given channel and
+/// kind.
 pub fn own_prefix(slot: &ExportTopic, from: &HostName) -> String {
     format!("{}{}/", slot_prefix(slot), encode_segment(from.as_str()))
 }
 
-/// The prefix of all records.
+/// The key prefix of all export records.
 pub fn records_prefix() -> String {
     format!("{PREFIX}{RECORD}/")
 }
@@ -60,7 +62,7 @@ pub fn publishers_prefix() -> String {
     format!("{PREFIX}{PUBLISHER}/")
 }
 
-/// The prefix of the operators' records about hosts.
+/// The key prefix for the settings that operators have given to hosts, such as labels.
 pub fn hosts_prefix() -> String {
     format!("{PREFIX}{HOST}/")
 }
@@ -80,8 +82,8 @@ pub fn bodies_prefix(from: &HostName) -> String {
     format!("{PREFIX}{BODY}/{}/", encode_segment(from.as_str()))
 }
 
-/// The key of one piece of a body. A body holds export fields that are too large for their record.
-/// `digest` has the form `sha256:HEX`.
+/// Returns the store key for one piece of an export's large fields, which are stored apart from the
+/// export's record. `digest` is the hash of all pieces together, in the form `sha256:HEX`.
 pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
     let digits = digest.strip_prefix("sha256:").unwrap_or(digest);
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))

@@ -51,7 +51,8 @@ fn value(text: &str) -> Value {
     }
 }
 
-/// An export with these labels and fields. It uses the default channel and is meant for all hosts.
+/// Builds an export whose fields are the pairs in `given`. It uses the default channel and is meant
+/// for all hosts.
 fn export(from: &str, id: &str, labels: &[(&str, &str)], given: &[(&str, &str)]) -> Export {
     let (kind, name) = id.trim_end_matches(']').split_once('[').unwrap();
     let address = Address {

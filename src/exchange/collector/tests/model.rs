@@ -1,4 +1,5 @@
-//! A second, independent model of how mgmt computes the paths of collected files. For thousands of
+//! Compares the collector with an independent model that computes the paths of collected files. The
+//! model follows mgmt, the configuration tool whose rule format quorate accepts. For thousands of
 //! random exports and rules, the model and the collector must give the same result.
 
 use std::collections::BTreeMap;
@@ -133,7 +134,7 @@ proptest! {
                 prop_assert_eq!(result_path(one.id.name(), &one.fields), wanted);
             }
             ([], None) => prop_assert_eq!(found.held[0].code, ReasonCode::Xc04),
-            // The model does not validate its result. The collector rejects an invalid path.
+            // The model can return an invalid path. The collector must reject such a path.
             ([], Some(wanted)) => {
                 let said = &found.messages;
                 prop_assert_eq!(found.held[0].code, ReasonCode::Xc07, "{} {:?}", wanted, said);

@@ -44,7 +44,7 @@ impl Agent {
         self.site.program = Arc::new(program(&rest));
     }
 
-    /// The result of a step at this time.
+    /// Calls [`Collector::step`] with the clock set to `millis`, and returns the result.
     fn at(&mut self, millis: u64) -> Collection {
         let place = self.site.site();
         let input = Input::new(&self.site.program, &self.site.me, &place, &self.exports);
@@ -100,7 +100,7 @@ fn waiting_rule_applies_endless_changes_after_max() {
             taken.push(found[0].1.clone());
         }
     }
-    // `max` defaults to ten times `quiet`, which gives 3 s. The wait begins with the first change,
+    // `max` defaults to ten times `quiet`, so `max` is 3 s. The wait begins with the first change,
     // at 200 ms, and ends at 3200 ms. At 200 ms per step, that is step 16.
     assert_eq!(taken, ["/0", "/16", "/32"]);
 }
@@ -323,7 +323,7 @@ fn sealed_to_another() -> Content {
     Content::Sealed(Arc::new(Sealed { open: Fields::new(), seal, bytes: String::new() }))
 }
 
-/// A function that removes something from a test setup.
+/// A function that modifies a test setup, for example by making an export unreadable.
 type Change = fn(&mut Try);
 
 #[test]

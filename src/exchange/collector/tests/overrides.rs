@@ -83,8 +83,8 @@ fn setuid_mode_needs_consent() {
          applied (rule r)";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
-    // A setuid mode needs no `allow` entry if the rule sets it literally. It needs one if the mode
-    // comes from a label.
+    // If the rule sets a setuid mode as a fixed value, no `allow` entry is needed. If the rule
+    // takes the mode from a label of the export, the entry is needed.
     assert_eq!(ids(&files(vec![setid()], &["set: {mode: \"4755\"}"]).run()), ["file[a]"]);
     let labelled = export("web1", "file[a]", &[("m", "4755")], &[("path", "/etc/a")]);
     let found = files(vec![labelled], &["rule: r, set: {mode: \"{{ labels.m }}\"}"]).run();

@@ -29,7 +29,7 @@ pub const OPS_MAX: usize = 126;
 /// all overhead.
 pub const BYTES_MAX: usize = 1 << 20;
 
-/// One record of this host in the store.
+/// Describes the stored record of one of this host's own exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRecord {
     /// The version number ("generation") of the host's exports at the time when the record was
@@ -93,12 +93,13 @@ pub struct PublishPlan {
     /// The transactions that write the records. Commit them in order. If one of them is not
     /// applied, plan again.
     pub txns: Vec<Txn>,
-    /// The transactions that remove unused bodies. Commit them last.
+    /// The transactions that delete separately stored large fields to which no record refers any
+    /// more. Commit them last.
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many exports keep their stored version for now. A new version of such an export is
-    /// published only when its resource on this host starts to run.
+    /// How many exports stay unchanged in the store because their local resource has not started
+    /// its run yet. A new version of such an export is published only when that run starts.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -249,15 +250,15 @@ fn bad_name(name: &str) -> Option<String> {
     }
 }
 
-/// The operations on records.
+/// The store operations that bring this host's export records up to date.
 #[derive(Default)]
 pub(super) struct RecordChanges {
-    /// The operations that store large fields outside their record. Each operation writes one piece
-    /// that the store does not have yet.
+    /// The writes for export fields that are too large to fit into the export's record. Such fields
+    /// are stored in pieces, and each operation writes one piece that the store lacks.
     bodies: Vec<Op>,
     puts: Vec<Op>,
     deletes: Vec<Op>,
-    /// Records that are already up to date.
+    /// The writes that can be skipped, because the stored record is already up to date.
     kept: Vec<Op>,
 }
 
@@ -274,7 +275,8 @@ pub(super) struct Writer<'a> {
     /// The version number ("generation") of the last completely published exports. Other hosts
     /// currently use this version.
     closed: u64,
-    /// The generation that the newly written records get.
+    /// The version number ("generation") of the exports that are now being published. Each record
+    /// that is written carries this number.
     generation: u64,
 }
 
@@ -320,7 +322,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether the store already has an equal record, so that no write is needed.
+    /// Whether the store already has an up-to-date record at `address`, so that no write is needed.
     ///
     /// Each record carries the version number (generation) of the publication that wrote it. An
     /// interrupted publication can leave a record with a higher number than this publication uses.
@@ -467,7 +469,8 @@ impl Writer<'_> {
     /// These transactions can safely be committed early: other hosts read the data only once an
     /// export record refers to it.
     pub(crate) fn alone(&self, mut ops: Vec<Op>, me: &HostName) -> Vec<Txn> {
-        // Write each key only once: two exports may have the same large fields.
+        // The keys are derived from the content, so two exports with the same large fields produce
+        // the same keys. Write each key only once.
         let mut seen = BTreeSet::new();
         ops.retain(|op| matches!(op, Op::Put { key, .. } if seen.insert(key.clone())));
         if ops.is_empty() {

@@ -20,7 +20,7 @@ pub use crate::spec::rule::Lifetime as Life;
 use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
-/// The basic format version. Publisher records and presence records always use it.
+/// The lowest version of the record format. Publisher records and presence records always use it.
 ///
 /// An export record gets a higher version if it needs a newer feature, such as a list of
 /// recipients. An older agent then skips the whole record, instead of ignoring only that feature.
@@ -35,8 +35,8 @@ const VERSION_WITH_SEAL: u64 = 4;
 const SCHEMA: u64 = 1;
 /// The maximum size of a record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024;
-/// The highest generation (version number of an export set). Every JSON reader represents numbers
-/// up to this value exactly.
+/// The upper limit for the version number ("generation") of a host's exports. Every JSON reader
+/// represents numbers up to this value exactly.
 pub const GENERATION_MAX: u64 = 1 << 53;
 
 /// One export, ready to be written.
@@ -44,8 +44,8 @@ pub const GENERATION_MAX: u64 = 1 << 53;
 pub struct Record {
     /// The generation (version number) of the export set that the record belongs to.
     pub generation: u64,
-    /// The writer's session ID and the time of writing. Listings of exports show the time. See
-    /// [`written_at`].
+    /// A text of the form `SESSION@TIME`, with the session ID of the publishing agent and the time
+    /// of writing. Listings of exports show the time. See [`written_at`].
     pub session: String,
     /// The lifetime of the export.
     pub life: Life,
@@ -201,8 +201,8 @@ fn written_at(session: &str) -> Option<u64> {
     session.rsplit_once('@')?.1.parse().ok()
 }
 
-/// Decodes the record of an export of this resource kind. If the record is invalid, the `content`
-/// of the result gives the reason.
+/// Decodes an export record. The parameter `kind` is the export's resource kind. If the record is
+/// invalid, the field `content` of the result gives the reason.
 pub fn decode(kind: &str, bytes: &[u8]) -> Decoded {
     if bytes.len() > RECORD_BYTES_MAX {
         let (bytes, most) = (bytes.len(), RECORD_BYTES_MAX);
@@ -272,7 +272,7 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
     Ok(Decoded { generation, life, digest, content, body, seal, labels, to, at })
 }
 
-/// The fields in a record, or a reference to the body that contains them.
+/// The two ways to store an export's fields: in the record itself, or under separate keys.
 enum StoredFields {
     Inline(serde_json::Map<String, Json>),
     Body(Body),
@@ -286,7 +286,8 @@ impl StoredFields {
         }
     }
 
-    /// The content, if it matches the digest that the record declares.
+    /// Checks the stored fields against `declared`, the digest that their record states. Returns
+    /// the export's content if the digest matches.
     fn check(self, declared: &str, about: About<'_>) -> Result<(Content, Option<Body>), Content> {
         let (found, content, body) = match self {
             StoredFields::Inline(fields) => {
@@ -388,7 +389,7 @@ pub fn digest(fields: &Fields) -> String {
     sha256(&json(&wire_fields(fields)))
 }
 
-/// The parts of a record besides its fields.
+/// The metadata in an export record: labels, recipients and encryption data.
 #[derive(Clone, Copy, Debug)]
 pub struct About<'a> {
     /// The export's labels.
@@ -419,8 +420,8 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The size of one piece of a body, in bytes. Two pieces fit into one transaction.
 pub const CHUNK_BYTES: usize = 500 << 10;
 
-/// A reference to fields that are too large for their record. They are stored in pieces under
-/// separate keys.
+/// A reference to an export's fields, used when they are too large to fit into the export's record.
+/// The fields (the "body") are then stored in pieces under separate keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Body {
     /// The digest of the whole body, in the form `sha256:HEX`.
@@ -430,17 +431,17 @@ pub struct Body {
 }
 
 impl Body {
-    /// The number of pieces.
+    /// The number of pieces (chunks) that the body is split into for storage.
     pub fn chunks(&self) -> usize {
         self.size.div_ceil(CHUNK_BYTES)
     }
 
-    /// The size of the piece with this number, in bytes.
+    /// The size in bytes of one piece of the body. The parameter `number` is the piece's index.
     pub fn bytes_of(&self, number: usize) -> usize {
         self.size.saturating_sub(number * CHUNK_BYTES).min(CHUNK_BYTES)
     }
 
-    /// The placeholder content for an export whose body this host has not fetched.
+    /// Returns a placeholder for the export's content, for use while the body has not been fetched.
     pub fn unread(&self) -> Content {
         Content::Unknown(format!(
             "the export's data ({} bytes), which this host has not fetched",
@@ -497,20 +498,20 @@ const KEY_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seal {
-    /// The names of the fields, sorted.
+    /// The names of the encrypted fields, sorted.
     pub fields: BTreeSet<String>,
     /// For each recipient host, the key data that it needs to decrypt the fields, in base64.
     pub keys: BTreeMap<String, String>,
 }
 
-/// The fields of an export that has sealed (encrypted) fields.
+/// The content of a partly encrypted export: its readable fields and its sealed (encrypted) fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
     /// The fields that every host can read.
     pub open: Fields,
     /// Says which fields are encrypted, and for which hosts.
     pub seal: Seal,
-    /// The sealed fields, encrypted.
+    /// The ciphertext of the sealed fields.
     pub bytes: String,
 }
 
@@ -579,7 +580,7 @@ pub(crate) fn named_seal(
     Ok(seal)
 }
 
-/// Describes the encryption for this number of hosts, for example `encrypted for 2 hosts`.
+/// Formats the number of hosts that can decrypt an export, for example `encrypted for 2 hosts`.
 pub fn sealed_to(hosts: usize) -> String {
     match hosts {
         1 => "encrypted for 1 host".to_owned(),
@@ -601,7 +602,7 @@ pub(crate) enum To {
     Labels(BTreeMap<String, Label>),
 }
 
-/// The condition for a label of a host.
+/// A test that the value of one host label must pass, or a test of whether the label exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub(crate) enum Label {
