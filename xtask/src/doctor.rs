@@ -125,7 +125,7 @@ async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
         };
         TRIALS.iter().filter(|(what, _, _)| *what != QUEUE).map(one).collect()
     };
-    // If `netshim` cannot be built, the other faults can still be tested.
+    // Only the delay test needs `netshim`. If it cannot be built, use an image without it.
     let image = match crate::image::tools(engine, true).await {
         Ok(image) => Ok(image),
         Err(_) => crate::image::tools(engine, false).await,
@@ -156,8 +156,8 @@ async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
     }
 }
 
-/// Combines the results of the two ways to delay packets. `netshim` matters only if `netem` does
-/// not work.
+/// Packets can be delayed with `netem` or with `netshim`. Merges the findings for these two methods
+/// into one. The finding for `netshim` matters only if `netem` does not work.
 fn one_delay(mut findings: Vec<Finding>) -> Vec<Finding> {
     let queue = findings.iter().position(|finding| finding.what == QUEUE);
     let queue = queue.map(|at| findings.remove(at));

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::paths::Exit;
 
-/// Tells a command that the user wants it to stop.
+/// A handle through which a command learns of a stop request, such as Ctrl-C.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop {
     code: watch::Receiver<u8>,
@@ -21,19 +21,20 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// Creates a `Stop`. Sending an exit code through the sender requests the stop.
+    /// Creates a `Stop` and its sender. To request the stop, send an exit code.
     pub(crate) fn new() -> (watch::Sender<u8>, Stop) {
         let (sender, code) = watch::channel(0);
         (sender, Stop { code, held: Arc::default() })
     }
 
-    /// Prevents the first signal from cancelling the command. The command must then notice the stop
-    /// request and undo its changes.
+    /// Keeps the running command alive after the first Ctrl-C or other stop signal. The command
+    /// must then notice the stop request itself and undo its changes.
     pub(crate) fn hold(&self) {
         self.held.store(true, Ordering::SeqCst);
     }
 
-    /// Lets a signal cancel the command again. Call this when nothing is left to undo.
+    /// Reverses [`Stop::hold`], so that a stop signal cancels the running command. Call this when
+    /// nothing is left to undo.
     pub(crate) fn release(&self) {
         self.held.store(false, Ordering::SeqCst);
     }

@@ -59,9 +59,9 @@ pub(crate) struct LabSpec {
     pub(crate) voters: u8,
     /// Whether the cluster belongs to a user or is temporary.
     pub(crate) lease: Lease,
-    /// Whether and how the nodes run an agent.
+    /// Whether each node runs an agent, and in which mode.
     pub(crate) agent: Agent,
-    /// Files that are copied before any node starts.
+    /// Files to copy into the nodes before any node starts.
     pub(crate) files: Vec<NodeFile>,
     /// The folder in which the nodes' logs are saved if the cluster does not become ready.
     pub(crate) logs: Option<PathBuf>,
@@ -341,7 +341,7 @@ fn runtime() -> anyhow::Result<&'static Runtime> {
     made.as_ref().map_err(|e| anyhow::anyhow!("cannot start the async runtime: {e}"))
 }
 
-/// Names of the labs that exist or are being created.
+/// The names of this process's temporary clusters, including those that are being created.
 static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Registers a cluster, so that the signal handler removes it before the process ends.
@@ -419,8 +419,8 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // Continue after a timeout. The caller removes the clusters next, and with them any changes
-    // that the interrupted commands did not undo.
+    // A timeout is not an error here. The caller removes the clusters next, and with them any
+    // changes that the interrupted commands did not undo.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 

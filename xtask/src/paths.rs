@@ -15,7 +15,7 @@ pub(crate) struct Exit {
 }
 
 impl Exit {
-    /// A check failed, for example because of a difference or a degraded cluster.
+    /// A check failed. For example, an output was not as expected, or a cluster is degraded.
     pub(crate) const FAILED: u8 = 1;
     /// The request is not valid.
     pub(crate) const USAGE: u8 = 2;

@@ -4,7 +4,7 @@
 
 /// The file name of the agent's binary.
 pub(crate) const AGENT: &str = "quorate";
-/// Where the agent is in a node.
+/// The path of the agent's binary inside a node.
 pub(crate) const AGENT_PATH: &str = "/usr/bin/quorate";
 /// The command that prints the state of a node's agent as JSON.
 pub(crate) const STATUS: &str = "quorate status --json";
@@ -29,7 +29,8 @@ pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 /// The name of the container image for nodes. It is fully qualified, because Podman looks up short
 /// names in registries.
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
-/// The image of helpers that change a node's network.
+/// The name of the image with the network tools. Helper containers use these tools to inject faults
+/// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
 /// The image name for the local engine, which runs nodes without containers. In that engine, an
 /// "image" is a folder with copies of the programs that the nodes run.

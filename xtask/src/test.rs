@@ -185,11 +185,12 @@ struct TestEnvironment {
 
 /// The agent to test.
 enum Agent {
-    /// The agent that cargo builds with the tests.
+    /// The agent binary that cargo produces anyway when it builds the tests.
     WithTests,
     /// The optimised agent, while it is being built. Dropping the runtime stops the build.
     Building(tokio::runtime::Runtime, tokio::task::JoinHandle<anyhow::Result<PathBuf>>),
-    /// The path of an agent binary: the finished optimised build, or the user's choice.
+    /// An agent binary at this path. Either the user supplied it, or a release build has produced
+    /// it.
     Given(PathBuf),
 }
 
@@ -262,7 +263,7 @@ fn etcd() -> anyhow::Result<Option<PathBuf>> {
         .ok())
 }
 
-/// The first run of one kind of tests.
+/// The results of running one [`Kind`] of test, before any failed tests are repeated.
 struct FirstRun<'a> {
     kind: &'a Kind,
     means: TestEnvironment,

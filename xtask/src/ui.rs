@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Time between two updates of a bar.
+/// Time between two updates of a progress bar.
 const TICK: Duration = Duration::from_millis(120);
 
 /// Writes a line. Ignores errors, for example if nobody reads the output.
@@ -67,14 +67,14 @@ impl Ui {
 }
 
 impl Phase {
-    /// Counts one more finished part.
+    /// Advances the progress bar by one step.
     pub(crate) fn step(&self) {
         if let Some(bar) = &self.bar {
             bar.inc(1);
         }
     }
 
-    /// Shows what the phase is waiting for.
+    /// Shows a status text next to the progress bar, such as what the command is waiting for.
     pub(crate) fn say(&self, text: &str) {
         if let Some(bar) = &self.bar {
             bar.set_message(text.to_owned());

@@ -15,7 +15,7 @@ use crate::processes::gateway::{Gateway, decode, encode, number, range};
 /// Time limit for a response. It is shorter than a leader election, so that a client tries other
 /// nodes while an election is running.
 const ANSWER: Duration = Duration::from_secs(1);
-/// Time limit for the final reads.
+/// Time limit for each request that reads back the store's data at the end of the test.
 const LAST: Duration = Duration::from_secs(10);
 /// Time between two requests of a client.
 const PACE: Duration = Duration::from_millis(100);
@@ -71,7 +71,7 @@ impl Store {
         Work { stop, clients }
     }
 
-    /// All responses until now.
+    /// Returns the requests that the nodes have answered so far, each with its result.
     pub(super) fn ops(&self) -> Vec<Op> {
         self.ops.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -120,7 +120,8 @@ impl Store {
         Ok(())
     }
 
-    /// The counter and the revision of its last change.
+    /// Reads the counter that the clients increment. Returns the counter's value, and the revision
+    /// at which that value was written.
     fn read(&self, node: usize, within: Duration) -> anyhow::Result<(u64, u64)> {
         let begin = self.now();
         let body = json!({"key": encode(COUNTER)});

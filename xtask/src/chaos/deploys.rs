@@ -14,7 +14,7 @@ pub(super) const READ: &str = "grep -r '' /tmp/deploys 2>/dev/null || true";
 /// A deploy that was attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Attempt {
-    /// The deploy's number in the schedule.
+    /// The number that identifies this deploy within one test run. The first deploy has number 0.
     pub(super) number: u32,
     /// The target node, or `None` if the deploy is for all nodes.
     pub(super) on: Option<u8>,

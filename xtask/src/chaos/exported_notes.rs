@@ -6,7 +6,8 @@ pub(super) const GRAPH: &str = "/etc/quorate/site.yaml";
 /// Prints all notes that a node has collected.
 pub(super) const READ: &str = "cat /tmp/notes/* 2>/dev/null || true";
 
-/// The graph of every node. It exports a note with this text, and collects the notes of all nodes.
+/// Returns the graph file that each node runs. The graph exports a small file (a note) with the
+/// content `text`, and collects the notes of all nodes.
 pub(super) fn graph(text: &str) -> String {
     format!(
         "graph: chaos

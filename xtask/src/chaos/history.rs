@@ -35,7 +35,7 @@ pub(super) struct Op {
     pub(super) node: u8,
     /// The request.
     pub(super) act: Act,
-    /// The store's revision in the answer.
+    /// The store revision that the node reported in its response.
     pub(super) revision: u64,
     /// The cluster's id in the answer.
     pub(super) cluster: u64,
@@ -70,9 +70,10 @@ pub(super) struct Verdict {
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
-    /// Number of extra cluster IDs in the responses. It must be 0: all responses must have one ID.
+    /// How many different cluster IDs the responses contained, minus one. Any value above 0 means
+    /// that more than one cluster answered.
     pub(super) clusters: usize,
-    /// Terms with more than one leader.
+    /// The Raft terms in which more than one leader was elected.
     pub(super) split: Vec<u64>,
     /// Kinds of events that are missing from the history. A missing kind is a failure, because the
     /// checks for that kind had nothing to examine.

@@ -47,14 +47,15 @@ use crate::ui::counted;
 const CONVERGED: Duration = Duration::from_secs(15);
 /// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
-/// Time limit for the nodes to become healthy before the final deploy.
+/// With TLS, the test ends with a deploy. This is how long that deploy waits for the repaired nodes
+/// to become healthy.
 const REPAIR: &str = "45s";
 /// Time between two checks of a recovering cluster. Each check starts a process in every node, and
 /// these processes slow the recovery.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Time limit for a command.
 const VERB: Duration = Duration::from_secs(150);
-/// Time limit for the retries of two commands that can fail briefly:
+/// How long to retry a command whose failure may be temporary. For example:
 ///
 /// - Adding a node needs a join token from an existing node, which may have only just restarted.
 /// - Pausing a node can fail on a busy machine while the node is starting many processes.
@@ -127,7 +128,7 @@ struct Outcome {
     refused: Vec<(Kind, String)>,
     /// The versions of quorate, etcd and the kernel, and the number of processors.
     versions: BTreeMap<String, String>,
-    /// The number of elections in the members' logs.
+    /// The number of Raft terms for which etcd's log files report an elected leader.
     elections: usize,
     /// The time from the repair of the last fault until the cluster was healthy.
     converged: Option<Duration>,
@@ -318,8 +319,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // With TLS, `up` also deploys a directory. A deploy needs a healthy cluster, so `up` must wait
-    // for the cluster to recover.
+    // The test uses deploys only in a cluster with TLS. In that case, `up` also deploys a
+    // directory. A deploy needs a healthy cluster, so `up` must wait for the cluster to recover.
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
@@ -447,7 +448,7 @@ async fn versions(cluster: &str) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(asked.chain(machine).map(|(name, version)| (name.to_owned(), version)).collect())
 }
 
-/// Makes every node export a note with this text.
+/// Gives each node a graph that exports a small file with the content `text`.
 async fn publish(cluster: &str, text: &str) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     fs::write(file.path(), exported_notes::graph(text))?;
@@ -474,7 +475,7 @@ async fn spread(
     Ok(None)
 }
 
-/// The elections in the members' logs.
+/// Searches etcd's log files on all nodes, and returns the leaders that were elected in each term.
 async fn elections(cluster: &str) -> anyhow::Result<history::Elections> {
     let command = format!("grep -h 'elected leader' {STATE}/etcd.log* || true");
     // Ignore the exit code: a removed node has no logs, but the logs of the other nodes are enough.
@@ -593,8 +594,8 @@ fn line(row: &Row) -> String {
     text
 }
 
-/// Saves all recorded requests of a failed schedule to a file. Returns a message with the file's
-/// path and the problems.
+/// Saves the clients' requests to a file after a test run has failed its checks. Returns a message
+/// with the problems and the file's path.
 fn blame(folder: &Path, row: &Row, ops: &[Op]) -> anyhow::Result<String> {
     let path = folder.join(format!("seed-{}.json", row.seed));
     let ops: Vec<Value> = ops.iter().map(Op::json).collect();

@@ -10,18 +10,19 @@ use super::Outcome;
 use super::history::{Act, largest_gap};
 use super::schedule::{Event, Frame, Kind, describe};
 
-/// Version of the line format and of the checks. Increase it when either changes. Lines with
-/// another version are ignored.
+/// The version of the history file's format. Increase it when [`Row`] changes, or when the test
+/// checks its results differently. Lines with another version are ignored.
 const SCHEMA: u8 = 2;
-/// Number of problems to keep for each schedule.
+/// The maximum number of problems that the history file lists for one test run.
 const WRONG: usize = 3;
 
-/// The programs that a schedule ran with.
+/// Identifies the build of quorate that was tested.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Build {
     /// The commit that was checked out.
     pub(super) commit: String,
-    /// Whether the programs were built from that commit without local changes.
+    /// Whether the tested programs were built from the commit in the field `commit`, without local
+    /// changes.
     pub(super) exact: bool,
     /// The digest of the contents of the nodes' image.
     pub(super) image: String,
@@ -36,10 +37,10 @@ impl Build {
     }
 }
 
-/// A schedule and its result.
+/// One line of the history file: a schedule of faults, and the result of running that schedule.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Row {
-    /// The value of [`SCHEMA`] when the line was written.
+    /// The format version of this row: the value of [`SCHEMA`] in the toolkit that wrote it.
     pub(super) schema: u8,
     /// The seed of the schedule.
     pub(super) seed: u64,
@@ -63,17 +64,18 @@ pub(super) struct Row {
     pub(super) faults: BTreeMap<Kind, usize>,
     /// Faults that the machine does not support, with the reasons.
     pub(super) refused: Vec<(Kind, String)>,
-    /// Number of acknowledged writes, including increments of the counter.
+    /// Number of acknowledged writes, including those that the field `swaps` counts.
     pub(super) writes: usize,
-    /// Number of acknowledged increments of the counter.
+    /// Number of acknowledged compare-and-swap writes. Each increments a counter that all clients
+    /// share.
     pub(super) swaps: usize,
     /// Number of answered reads.
     pub(super) reads: usize,
-    /// Number of terms with an elected leader.
+    /// Number of Raft terms with an elected leader.
     pub(super) elections: usize,
     /// Number of acknowledged writes that were lost.
     pub(super) lost: usize,
-    /// Number of values that were written to the counter more than once.
+    /// Number of values of the clients' shared counter that reveal a repeated or lost increment.
     pub(super) twice: usize,
     /// Number of responses that returned older data than an earlier response.
     pub(super) stale: usize,
@@ -88,7 +90,7 @@ pub(super) struct Row {
     pub(super) exports_ms: Option<u64>,
     /// Whether the schedule passed all checks.
     pub(super) fine: bool,
-    /// The worst problems, at most [`WRONG`] of them.
+    /// Descriptions of the worst problems. The constant [`WRONG`] limits the length of the list.
     pub(super) wrong: Vec<String>,
 }
 
@@ -160,9 +162,10 @@ pub(super) fn read(text: &str) -> Vec<Row> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// Selects the results of the requested fault schedules, and returns two lists. The first list has
-/// the newest result of each schedule, sorted by seed. The second list has the older results that
-/// were failures.
+/// Looks up the fault schedules of `asked` among the recorded results in `rows`. Returns two lists:
+///
+/// - The newest result of each schedule, sorted by seed.
+/// - The failures that a newer result has replaced.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {
@@ -176,7 +179,7 @@ pub(super) mod tests {
     use super::super::schedule::Action;
     use super::*;
 
-    /// The result of a successful schedule.
+    /// A sample row for a test run that passed all checks.
     pub(in super::super) fn row(seed: u64, image: &str) -> Row {
         let build = Build { commit: "c0ffee".into(), exact: false, image: image.into() };
         let (nodes, over) = (5, Duration::from_secs(60));

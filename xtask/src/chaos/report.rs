@@ -17,8 +17,8 @@ pub(super) fn took(took: Option<Duration>) -> String {
     took.map_or("never".to_owned(), |took| format!("{:.1} s", took.as_secs_f64()))
 }
 
-/// Formats the report as a page of the book. A schedule may have failed and then been run again.
-/// Its newest result is then in the parameter `rows`, and the failure is in the parameter `before`.
+/// Formats the results in `rows` as a page of the book. If a schedule failed and was then run
+/// again, `rows` has its newest result, and the parameter `before` has the failure.
 pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
     let fine = rows.iter().filter(|row| row.fine).count();
@@ -63,7 +63,7 @@ requests without a response.
     text
 }
 
-/// The flags that reproduce the schedule of `row`, except for `--seeds`.
+/// The flags that reproduce the schedule of `row`. The caller must add `--seeds`.
 fn flags(row: &Row) -> String {
     let mut flags = format!("--nodes {} --for {}s", row.nodes, row.seconds);
     if row.kinds.len() < Kind::value_variants().len() {
@@ -121,14 +121,15 @@ fn claims(rows: &[Row]) -> String {
     text
 }
 
-/// Describes the longest of the durations that `pick` selects.
+/// Returns a phrase such as "the longest took …" for the highest duration in the rows. `pick` reads
+/// a duration in milliseconds from a row.
 fn longest(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> String {
     let most = rows.iter().filter_map(pick).max().map(Duration::from_millis);
     format!("the longest took {}", took(most))
 }
 
-/// Counts the rows in which the cluster recovered too late or never. `pick` reads a recovery time
-/// in milliseconds from a row. The limit is [`CONVERGED`].
+/// Counts the test runs in which the cluster did not recover within [`CONVERGED`]. `pick` reads the
+/// recovery time of a run, in milliseconds.
 fn late(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> usize {
     let soon = |row: &Row| pick(row).is_some_and(|ms| Duration::from_millis(ms) <= CONVERGED);
     rows.iter().filter(|row| !soon(row)).count()
@@ -177,7 +178,7 @@ fn happened(kind: Kind) -> &'static str {
     }
 }
 
-/// A row for each schedule.
+/// Formats the results as a Markdown table, with one line for each schedule of faults.
 fn table(rows: &[Row]) -> String {
     let mut text = "## Each schedule\n\n| seed | faults | writes | reads | terms | longest gap | \
                     healthy after | exports after | result |\n\
@@ -213,7 +214,8 @@ fn cell(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace(['|', '`', '*', '[', ']'], " ")
 }
 
-/// Lists the earlier failures of schedules that were run again.
+/// Formats a list of the failed test runs that were later repeated with the same seed. Returns an
+/// empty string if there are none.
 fn again(before: &[Row]) -> String {
     let one = |row: &Row| format!("- seed {}, on {}: {}\n", row.seed, row.day, wrong(row));
     let all: String = before.iter().map(one).collect();

@@ -19,7 +19,7 @@ const GAP_MS: (u64, u64) = (700, 3500);
 const BLACKOUT: u64 = 24;
 /// A node may leave the cluster only if at least this many nodes are running.
 const LEAST: usize = 4;
-/// The desired sizes that an event can set.
+/// The numbers of voters that a resize event can request.
 const SIZES: [u8; 3] = [1, 3, 5];
 /// Packet loss in percent. Higher rates would break connections completely.
 const LOSSES: [u32; 3] = [5, 15, 30];
@@ -70,7 +70,7 @@ impl Kind {
 /// How a node's network is degraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bad {
-    /// The percentage of received packets that are lost.
+    /// The node drops this percentage of its incoming packets.
     Loss(u32),
     /// The latency that is added to the replies from other nodes, in milliseconds.
     Delay(u32),
@@ -335,7 +335,7 @@ impl World {
     }
 }
 
-/// Plans the schedule for a random seed.
+/// Generates a schedule of faults. The same `seed` and `frame` always give the same schedule.
 pub(super) fn plan(seed: u64, frame: &Frame) -> Vec<Event> {
     let mut dice = Dice::new(seed);
     let mut world = World::new(frame.nodes, frame.tokens);

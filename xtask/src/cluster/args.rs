@@ -248,7 +248,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "DIR")]
     #[arg(conflicts_with_all = ["no_agents", "insecure", "example", "no_wait"])]
     pub(crate) deploy: Option<PathBuf>,
-    /// The description of the example that `--example` names.
+    /// The settings of the example that was selected with `--example`.
     #[arg(skip)]
     pub(crate) described: Option<Example>,
     /// How many nodes to start at the same time

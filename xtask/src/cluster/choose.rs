@@ -24,9 +24,10 @@ pub(crate) enum Choice {
 enum Pick {
     /// The container engine.
     Engine,
-    /// Plain processes, because the user or the existing cluster requires them.
+    /// Run the nodes as plain processes. Either the user asked for that, or the cluster already
+    /// runs that way.
     Local,
-    /// Plain processes, because no container engine answers.
+    /// Fall back to running the nodes as plain processes, because no container engine answers.
     Instead,
     /// The command fails, because no container engine answers.
     Nothing,
@@ -46,7 +47,8 @@ fn pick(choice: Choice, has: bool, answers: bool, makes: bool) -> Pick {
     }
 }
 
-/// The engine for a command on one cluster.
+/// Chooses the engine that runs the nodes of `cluster`: a container engine or plain processes.
+/// `makes` is true if the command creates the cluster.
 ///
 /// # Errors
 /// No suitable engine is available.
@@ -82,7 +84,8 @@ pub(super) fn warn() {
     );
 }
 
-/// All available engines, for a command on all clusters.
+/// Returns the engines in which to look for clusters. Commands that list or remove all clusters use
+/// this function.
 ///
 /// # Errors
 /// Fails if the chosen engine is unavailable. [`Choice::Auto`] fails only if the container engine

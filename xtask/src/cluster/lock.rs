@@ -15,7 +15,7 @@ pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Identifies this process as the owner of a cluster.
+/// Returns the identity of this process, in the form that is used to record a cluster's owner.
 pub(crate) fn me() -> Owner {
     let pid = std::process::id();
     Owner { place: place(), pid, started: started(pid).unwrap_or_default() }

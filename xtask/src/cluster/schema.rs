@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::paths::Exit;
 
-/// The commands whose JSON has its own schema.
+/// The names of the JSON outputs for which `cluster schema` can print a schema.
 const VERBS: [&str; 9] =
     ["cuts", "exec", "faults", "heal", "ls", "plan", "snapshot", "status", "unchanged"];
 
@@ -48,7 +48,7 @@ pub(super) fn schema(verb: Option<&str>, check: bool) -> anyhow::Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// The schema of a command's JSON.
+/// Returns the schema of a command's JSON output.
 pub(super) fn of(verb: &str) -> Option<Value> {
     let body = match verb {
         "status" => status(),
@@ -143,8 +143,8 @@ fn whole(properties: &[(&str, Value)]) -> Value {
     schema
 }
 
-/// The schema of an output object that holds a list in its property `name`. Except for the list of
-/// clusters, each such object also has a `cluster` property.
+/// Returns the schema of a JSON object that holds a list. The parameter `name` is the list's key.
+/// The object also has the key `cluster`, unless it holds the list of clusters.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

@@ -16,7 +16,8 @@ const SOCKET: &str = "unix:///var/run/docker.sock";
 pub(crate) struct Endpoint {
     /// The address, such as `unix:///var/run/docker.sock`. `None` for the default socket.
     pub(crate) host: Option<String>,
-    /// The docker context that contains the address, if there is one.
+    /// The name of the docker context that supplied the engine's address. `None` if no context was
+    /// used.
     pub(crate) context: Option<String>,
 }
 
@@ -39,7 +40,8 @@ struct Config {
     current_context: String,
 }
 
-/// The fields of a context's `meta.json` that this module reads.
+/// Docker stores the settings of each context in a file `meta.json`. These are the fields that this
+/// module reads.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Meta {
@@ -117,7 +119,8 @@ fn of(given: &Given) -> Result<Endpoint, String> {
 mod tests {
     use super::*;
 
-    /// A folder in docker's format with the contexts `one` and `two`. `one` is the current context.
+    /// Creates a docker configuration directory, like `~/.docker`. It defines two docker contexts,
+    /// `one` and `two`, and selects `one`.
     fn folder() -> tempfile::TempDir {
         let folder = tempfile::tempdir().expect("a folder");
         let at = folder.path();

@@ -82,7 +82,7 @@ impl Engine {
         Ok(docker.resize_exec(exec, ResizeExecOptions { height, width }).await?)
     }
 
-    /// The exit code of a terminal's command. The command must have ended.
+    /// Returns the exit code of a command that ran with a terminal. The command must have ended.
     pub(crate) async fn ended_terminal(&self, exec: &str) -> Answer<i64> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

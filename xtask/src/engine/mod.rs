@@ -44,7 +44,7 @@ pub(crate) struct Engine {
     context: Option<String>,
 }
 
-/// What implements the API: a container engine, or plain local processes.
+/// The implementation behind an [`Engine`]: a container engine, or plain local processes.
 #[derive(Clone, Debug)]
 enum Backend {
     Docker(Docker),
@@ -99,7 +99,7 @@ pub(crate) enum Trouble {
 /// A failed call.
 #[derive(Clone, Debug)]
 pub(crate) struct EngineError {
-    /// The kind of failure, for callers.
+    /// The kind of failure. Callers match on this field instead of the message.
     pub(crate) trouble: Trouble,
     message: String,
 }
@@ -136,7 +136,7 @@ impl From<Bollard> for EngineError {
     }
 }
 
-/// The result of a call.
+/// The result of a request to the engine that runs the nodes.
 pub(crate) type Answer<T> = Result<T, EngineError>;
 
 /// State of a container.
@@ -150,7 +150,7 @@ pub(crate) enum State {
     Paused,
     /// The main process has ended.
     Exited,
-    /// Between two states, or broken.
+    /// The engine reports some other state, for example "restarting" or "removing".
     Other,
 }
 

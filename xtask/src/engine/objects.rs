@@ -31,7 +31,7 @@ pub(crate) enum Power {
     Kill,
     /// Send SIGTERM, and SIGKILL after ten seconds.
     Stop,
-    /// Start again, with the same disk and address.
+    /// Start a stopped container. It keeps its disk and address.
     Start,
     /// Stop, then start.
     Restart,
@@ -326,7 +326,7 @@ pub(super) fn gone(done: Result<(), bollard::errors::Error>) -> Answer<()> {
     }
 }
 
-/// Labels of any listed object.
+/// Converts the optional label map in the engine's response to [`Labels`].
 pub(super) fn labels(listed: Option<HashMap<String, String>>) -> Labels {
     listed.unwrap_or_default().into_iter().collect()
 }

@@ -23,7 +23,7 @@ use crate::paths::{self, Exit};
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };
-/// The agent that users install.
+/// The release build of the agent, which is the build that users install.
 const OPTIMISED: Program = Program {
     name: "the optimised agent",
     command: "cargo build --release --locked --package quorate --bin quorate",

@@ -11,8 +11,8 @@ use super::files::Contents;
 use super::layer::{Entries, Entry, tar};
 use crate::project::NODE_IMAGE;
 
-/// The label with the image's key, a digest of its content. Containers inherit this label from
-/// their image.
+/// The name of the label that holds a digest of the image's content. Containers inherit this label
+/// from their image.
 pub(crate) const IMAGE_KEY: &str = "dev.quorate.image-key";
 /// The image's labels other than [`IMAGE_KEY`]. A test checks that the Dockerfile sets the same
 /// labels.
@@ -23,9 +23,9 @@ pub(crate) const ENVIRONMENT: [&str; 2] =
 
 /// An archive and its key, which is a digest of its content.
 pub(crate) struct Built {
-    /// The digest of both layers, as twelve hex digits.
+    /// A digest of the image's layers and architecture, as twelve hex digits.
     pub(crate) key: String,
-    /// The archive for the engine.
+    /// The image as a tar archive, in the format that `docker load` reads.
     pub(crate) bytes: Vec<u8>,
 }
 

@@ -10,7 +10,8 @@ use tokio::process::Command;
 
 use super::sources::{self, fetched};
 
-/// The package names in Debian 11 to 13, and in Ubuntu from 20.04.
+/// The packages that contain etcd, etcdctl and busybox. These names are valid in Debian 11 to 13,
+/// and in Ubuntu from 20.04.
 const PACKAGES: [&str; 3] = ["etcd-server", "etcd-client", "busybox-static"];
 
 /// Three Debian releases. In this order, they ship etcd 3.4, an early 3.5 and the current 3.5.
@@ -19,7 +20,7 @@ pub(crate) const SUITES: [&str; 3] = ["bookworm", "trixie", "sid"];
 /// The file that describes this machine's package sources for Debian.
 const DEBIAN: &str = "/etc/apt/sources.list.d/debian.sources";
 
-/// Downloads the packages and unpacks them.
+/// Downloads the packages of etcd, etcdctl and busybox, and unpacks them.
 ///
 /// # Errors
 /// This machine has no apt-get, or apt-get failed. The error contains the last line of apt-get's
@@ -43,8 +44,8 @@ pub(crate) async fn etcd_of_release(suite: &str) -> Result<PathBuf, String> {
     Ok(etcd)
 }
 
-/// Takes the text of an apt sources file. Returns its first entry, with the release replaced by
-/// `suite`.
+/// Returns the first entry of an apt sources file, with the release replaced by `suite`. The
+/// parameter `all` is the file's text.
 fn lists_of(suite: &str, all: &str) -> String {
     let first = all.lines().take_while(|line| !line.trim().is_empty());
     let line = |line: &str| match line.starts_with("Suites:") {

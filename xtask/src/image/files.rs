@@ -11,16 +11,17 @@ use crate::project;
 
 /// The image's two layers, and the files that they were read from.
 pub(crate) struct Contents {
-    /// etcd, busybox, libraries and the minimal system.
+    /// The lower layer: etcd, busybox, libraries and basic system files such as `/etc/passwd`.
     pub(crate) base: Entries,
-    /// The agent, and the libraries that only the agent needs.
+    /// The upper layer: the agent's binary, and the libraries that only the agent needs.
     pub(crate) agent: Entries,
     /// All files that were read. Later runs check them for changes.
     pub(crate) inputs: Vec<PathBuf>,
 }
 
-/// The text files of the minimal system. They define the users `root` and `nobody`, and an empty
-/// graph. Host names are resolved through `/etc/hosts` and the engine's DNS server.
+/// The configuration files in the nodes' image, as path and content. They define the users `root`
+/// and `nobody`, and an empty graph. Host names are resolved through `/etc/hosts` and the engine's
+/// DNS server.
 const TEXTS: [(&str, &str); 6] = [
     ("etc/passwd", "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n"),
     ("etc/group", "root:x:0:\nnogroup:x:65534:\n"),
@@ -37,7 +38,8 @@ const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.s
 /// without other libraries.
 const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
 
-/// Collects all files. The parameter `given` must hold the path of every program.
+/// Gathers the files for the nodes' image: the programs, their libraries and basic system files.
+/// The parameter `given` must hold the path of every program.
 ///
 /// # Errors
 /// A program cannot be read or is not built for the nodes' architecture, or a library is missing.
@@ -86,7 +88,7 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
     Ok(Contents { base: with_parents(base), agent: with_parents(agent), inputs })
 }
 
-/// Collects only these programs, the files that they need, and a `/tmp` folder.
+/// Builds an image layer with only the chosen programs, the files that they need, and `/tmp`.
 ///
 /// # Errors
 /// The same as for [`collect`].
@@ -105,7 +107,7 @@ pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Resul
     Ok(with_parents(entries))
 }
 
-/// An empty layer.
+/// A placeholder for the agent's layer, in an image without an agent. It contains only `/run`.
 pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }
@@ -198,7 +200,8 @@ impl Libraries {
         Ok(())
     }
 
-    /// Whether the included C library can look up names without other libraries.
+    /// Whether the `libc.so.6` that goes into the image can resolve host and user names without
+    /// extra libraries.
     fn look_up(&self) -> bool {
         self.pending.iter().any(|(path, entry)| match entry {
             Entry::File(_, bytes) if path.ends_with("/libc.so.6") => {

@@ -14,7 +14,8 @@ pub(crate) enum Entry {
     Link(String),
 }
 
-/// The entries of a layer, by path without a leading slash.
+/// The contents of an image layer. Each key is a path without the leading slash, such as
+/// `etc/hosts`.
 pub(crate) type Entries = BTreeMap<String, Entry>;
 
 /// Adds the missing parent folders of every entry, with mode 0755.

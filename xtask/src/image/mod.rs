@@ -65,7 +65,8 @@ pub(crate) struct Prepared {
     /// The image's tag, as `repository:key`.
     pub(crate) tag: String,
     given: Given,
-    /// The archive, if it was already built in order to compute the key.
+    /// The image's tar archive. It is set only if the digest was not cached, because computing the
+    /// digest builds the archive.
     archive: Option<Vec<u8>>,
 }
 
@@ -127,7 +128,7 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The result of planning an image for `--plan`.
+/// What a dry run (`--plan`) can find out about the nodes' image.
 pub(crate) enum Planned {
     /// Nothing has to be built or fetched for the image.
     Known(Prepared),
@@ -137,7 +138,7 @@ pub(crate) enum Planned {
     Unknown(Vec<String>),
 }
 
-/// Plans what [`prepare`] would do, without building or fetching anything.
+/// A dry run of [`prepare`]: it builds and fetches no programs, and reports which are missing.
 pub(crate) async fn planned(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<Planned> {
     let arch = if engine.is_local() { fetch::arch() } else { &engine.about().arch };
     let found = sources::find(given, arch)?;
@@ -153,8 +154,9 @@ pub(crate) async fn planned(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
     }
 }
 
-/// Finds the programs for the image and computes its key. Builds the agent and fetches missing
-/// programs. This is quick if nothing has changed since the last time.
+/// Finds the programs for the nodes' image, and computes the digest that identifies the image.
+/// Builds the agent and fetches missing programs. This is quick if nothing has changed since the
+/// last time.
 pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<Prepared> {
     if engine.is_local() {
         return plain::prepare(given, ui).await;
@@ -189,7 +191,8 @@ pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
     Ok(named(built.key, given, Some(built.bytes)))
 }
 
-/// The path of the agent that nodes run. Builds it unless it is up to date.
+/// Returns the path of the agent binary for the nodes. Builds the binary first if it is missing or
+/// out of date.
 ///
 /// # Errors
 /// The agent does not build.
@@ -284,8 +287,9 @@ pub(crate) fn engine_listens() -> bool {
     })
 }
 
-/// Lists the programs of an image for `doctor`. Each entry names a program and says whether it is
-/// available. The entry also gives the program's path, or explains how to get the program.
+/// Lists the programs that the nodes need, so that `doctor` can show them. Each entry names a
+/// program and says whether it is available. The entry also gives the program's path, or explains
+/// how to get the program.
 pub(crate) fn inventory(arch: &str) -> Vec<(&'static str, bool, String)> {
     let given = Given::from_environment();
     let found = sources::find(&given, arch).ok();

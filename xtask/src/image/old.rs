@@ -10,7 +10,7 @@ use crate::project::{LOCAL_IMAGE, NODE_IMAGE, TOOLS_IMAGE};
 
 /// Number of images that are kept although no container uses them: the newest and the one before.
 const KEPT: usize = 2;
-/// The names that quorate gives to images.
+/// The names, without tags, of the images that this toolkit builds.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
 /// Returns the tags of the images that can be removed: node images that no container uses. The

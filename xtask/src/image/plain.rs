@@ -1,4 +1,4 @@
-//! Prepares the programs for local nodes: this machine's agent and etcd.
+//! Prepares the agent and etcd binaries for nodes that run as plain processes on this machine.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::project;
 use crate::project::LOCAL_IMAGE;
 use crate::ui::Ui;
 
-/// The file that caches the digest of the programs.
+/// The file that caches the digest of the agent, etcd and etcdctl binaries.
 const KEY: &str = "plain.json";
 
 /// Finds the programs, downloads or builds missing ones, and computes their digest. If no program
@@ -52,7 +52,7 @@ fn digest(given: &Given) -> anyhow::Result<String> {
     Ok(digest.finalize()[..6].iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Stores the agent and etcd programs that local nodes run.
+/// Copies the binaries of the agent and etcd into the local engine, where they serve as an image.
 pub(super) async fn ensure(engine: &Engine, image: &Prepared) -> anyhow::Result<Loaded> {
     let labels = Labels::from([(super::IMAGE_KEY.to_owned(), image.key.clone())]);
     engine.store_programs(&image.tag, labels, &programs(&image.given))?;

@@ -52,7 +52,7 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Whether nothing has to be fetched.
+    /// Whether etcd, etcdctl and busybox were all found.
     pub(crate) fn complete(&self) -> bool {
         self.etcd.is_some() && self.etcdctl.is_some() && self.busybox.is_some()
     }
@@ -88,7 +88,8 @@ pub(crate) fn fetched() -> PathBuf {
     paths::target().join("tools/node")
 }
 
-/// Looks for the programs. Skips unusable ones in `PATH`.
+/// Looks for etcd, etcdctl and busybox: first in `given`, then in `PATH`, then among earlier
+/// downloads. Skips programs in `PATH` that nodes cannot run.
 ///
 /// # Errors
 /// The user named a program that nodes cannot run.

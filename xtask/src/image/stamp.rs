@@ -76,7 +76,7 @@ pub(crate) fn recall(given: &Given, arch: &str) -> Option<String> {
     (same && unchanged(&memory.inputs)).then_some(memory.key)
 }
 
-/// Records the inputs and the key of an image.
+/// Saves an image's digest (`key`) with the metadata of the files that the image was built from.
 pub(crate) fn remember(given: &Given, arch: &str, inputs: &[PathBuf], key: &str) {
     let inputs = inputs.iter().filter_map(|path| look(path)).collect();
     let memory =

@@ -55,8 +55,9 @@ License: MIT or Apache-2.0
  The texts are in /usr/share/doc/quorate/LICENSE-MIT and LICENSE-APACHE.
 ";
 
-/// The control file. The package lists etcd under `Suggests`, not `Depends`, because installing
-/// Debian's etcd starts a service that occupies the cluster's ports.
+/// Returns the text of the package's `DEBIAN/control` file. The package lists etcd under
+/// `Suggests`, not `Depends`, because installing Debian's etcd starts a service that occupies the
+/// cluster's ports.
 fn fields(version: &str, arch: &str, c_library: &str, kibibytes: u64) -> String {
     let mut text = String::from("Package: quorate\n");
     let _written = write!(

@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
-/// [`Gateway::serves`] and [`Gateway::accepts_writes`] use this key.
+/// The etcd key that [`Gateway::serves`] reads and [`Gateway::accepts_writes`] writes.
 const PROBE: &str = "key";
 /// How long a member may take to return its status or the member list.
 const DESCRIBES: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ impl Gateway {
         self.members().iter().filter(|member| member["isLearner"] != true).count()
     }
 
-    /// The number of learners that the member knows.
+    /// The number of learners in this member's view of the member list.
     pub(crate) fn learners(&self) -> usize {
         self.members().iter().filter(|member| member["isLearner"] == true).count()
     }
@@ -237,7 +237,7 @@ pub(crate) fn decode(value: &Value) -> Option<String> {
     String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok()
 }
 
-/// The body of a request for all keys with a prefix.
+/// The body of a range request. It selects all keys that start with `prefix`.
 pub(crate) fn range(prefix: &str) -> Value {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {

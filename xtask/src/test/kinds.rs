@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::programs::Program;
 use crate::image::SUITES;
 
-/// A kind of tests.
+/// A category of tests that run together, such as the unit tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Kind {
     /// The name in the table of results.
@@ -21,7 +21,7 @@ pub(super) struct Kind {
     pub(super) waits: bool,
     /// The group in which these tests run. Tests in different groups can run at the same time.
     pub(super) lane: Lane,
-    /// Whether property tests are counted in a separate row.
+    /// Whether the property tests get their own row in the table of results.
     pub(super) properties: bool,
     /// An environment variable and its value, which select a longer version of the tests.
     pub(super) more: Option<(&'static str, &'static str)>,
@@ -50,7 +50,7 @@ pub(super) enum Runner {
     Programs {
         /// The programs.
         programs: Vec<Program>,
-        /// The arguments that select the tests in each program.
+        /// The command-line arguments for each test binary. They select the tests to run.
         words: Vec<String>,
     },
     /// Runs the toolkit with these arguments.
@@ -71,7 +71,7 @@ const MEASURE: &str = "figures::";
 /// The test programs that mostly wait for clusters.
 const WAIT: [&str; 6] = ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
 
-/// CPU-bound test programs, besides the unit tests.
+/// The integration test programs that are CPU-bound.
 const COMPUTE: [&str; 5] = ["membership", "schema", "simulation", "templates", "yaml"];
 
 /// Returns every [`Kind`] of test in the order in which they run, starting with the fastest. The

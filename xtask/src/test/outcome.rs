@@ -126,7 +126,7 @@ pub(super) fn properties_of(text: &str) -> Vec<String> {
     names
 }
 
-/// A row of the table.
+/// A row in the table of results that `cargo xtask test` prints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// The kind of tests.

@@ -21,7 +21,7 @@ pub(super) struct Program {
     /// The kind of cargo target: `lib` or `bin` for unit tests, `test` for a program under
     /// `tests/`.
     pub(super) kind: String,
-    /// The name of the target.
+    /// The name of the cargo target, such as `etcd` for `tests/etcd.rs`.
     pub(super) name: String,
 }
 

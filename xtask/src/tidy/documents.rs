@@ -11,7 +11,7 @@ use super::finding::Finding;
 pub(super) struct Paths {
     /// All files and folders, relative to the root.
     all: BTreeSet<String>,
-    /// The names in the root folder.
+    /// The names of the files and folders at the top level of the repository.
     top: BTreeSet<String>,
 }
 
@@ -40,7 +40,8 @@ impl Paths {
             return false;
         }
         match word.split_once('/') {
-            // Skip placeholders such as `examples/NAME`, and build output, which is not tracked.
+            // Skip placeholders such as `examples/NAME`. Also skip paths into build output, because
+            // git does not track them.
             Some((first, rest)) => {
                 let stands_for_many = rest
                     .split('/')

@@ -11,7 +11,7 @@ pub(super) struct Finding {
     pub(super) path: String,
     /// The line, counted from 1. It is 0 if the finding concerns the whole file.
     pub(super) line: usize,
-    /// The problem and its solution, in lower case.
+    /// The text to print. It describes the problem and its solution, and starts in lower case.
     pub(super) message: String,
 }
 

@@ -7,21 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::finding::Finding;
 use super::source::Source;
 
-/// The page that holds the tables.
+/// The document whose tables define which modules may use each other.
 pub(super) const PAGE: &str = "ARCHITECTURE.md";
 
 /// The tables of `ARCHITECTURE.md`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tables {
-    /// Rows of the agent's modules.
+    /// The dependency rules for each module of the agent.
     pub(super) agent: Rows,
-    /// Rows of the toolkit's modules.
+    /// The dependency rules for each module of the toolkit.
     pub(super) xtask: Rows,
     /// For each library, the modules that may use it. Names of toolkit modules start with `xtask `.
     pub(super) owners: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Rows by module path (`cluster::shell`).
+/// The dependency rules of a crate's modules. Each key is a module path, such as `cluster::shell`.
 pub(super) type Rows = BTreeMap<String, Row>;
 
 /// The rules for one module.
@@ -43,7 +43,8 @@ impl Tables {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }
 
-    /// The row that a file belongs to. It is the one with the longest matching module path.
+    /// Finds the dependency rules that apply to a source file. If several module paths match the
+    /// file, the longest path wins.
     pub(super) fn row_of(&self, source: &Source) -> Option<(&str, &Row)> {
         owner(self.rows_of(&source.path).0, &source.module)
     }
@@ -81,7 +82,7 @@ pub(super) fn read(page: &str) -> Tables {
     tables
 }
 
-/// The words in backticks.
+/// Returns each piece of text that is enclosed in backticks in a Markdown table cell.
 fn quoted(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(Into::into).collect()
 }

@@ -31,7 +31,8 @@ const ENDS: [&[&str]; 8] = [
     &["time", "SystemTime"],
 ];
 
-/// Reports forbidden paths and async code in a file of a pure module.
+/// Checks a file of a module that must be free of I/O. Reports async code, and each use of a
+/// forbidden item such as `std::fs`.
 pub(super) fn check(source: &Source) -> Vec<Finding> {
     let mut found = Vec::new();
     for named in source.names() {

@@ -11,7 +11,7 @@ use syn::visit::{self, Visit};
 pub(super) struct Source {
     /// The file's path from the repository's root.
     pub(super) path: String,
-    /// The whole text.
+    /// The file's source code.
     pub(super) text: String,
     /// The module path of the file from the crate's root, such as `["store", "etcd"]`. Empty for
     /// the root.
@@ -20,7 +20,7 @@ pub(super) struct Source {
     pub(super) tree: syn::File,
     /// Whether the whole file is test code.
     pub(super) is_test: bool,
-    /// The lines of items that exist only in tests.
+    /// The line ranges of the file's test code: items that are marked `#[test]` or `#[cfg(test)]`.
     pub(super) test_lines: Vec<RangeInclusive<usize>>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Named {
     /// The segments of the path. A path to an item of the same crate is rewritten to start with
     /// `crate`. Other paths are unchanged.
     pub(super) parts: Vec<String>,
-    /// The line on which the path appears.
+    /// The number of the source line that contains this Rust path.
     pub(super) line: usize,
 }
 
@@ -87,7 +87,8 @@ impl Source {
     }
 }
 
-/// The module path of a file of a crate; `None` outside `src`.
+/// Converts a file path to a module path: `src/a/b.rs` gives `["a", "b"]`. Returns `None` for a
+/// file outside `src`.
 fn module_of(path: &str) -> Option<Vec<String>> {
     let inner = path.strip_prefix("xtask/").unwrap_or(path).strip_prefix("src/")?;
     let stem = inner.strip_suffix(".rs")?;
@@ -170,7 +171,7 @@ impl Visit<'_> for TestLines {
     }
 }
 
-/// Collects paths in the code.
+/// A syntax tree visitor that gathers the Rust paths in a file, such as `crate::a::B`.
 struct Names {
     module: Vec<String>,
     inside: Vec<String>,

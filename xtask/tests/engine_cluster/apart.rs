@@ -62,7 +62,7 @@ fn engine_timed_cut_ends_after_its_command_was_killed() {
     }
     drop(maker.kill());
     maker.wait().unwrap();
-    // Allow extra time, because the partition's timer starts later than the command.
+    // The partition lasts 3 seconds. Allow 10, because its timer starts later than the command.
     while routes(&demo) != before {
         assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
     }

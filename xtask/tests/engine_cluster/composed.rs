@@ -1,4 +1,4 @@
-//! Docker Compose accepts the Compose files and starts their clusters.
+//! Tests that Docker Compose accepts the generated Compose files and can start their clusters.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

@@ -123,7 +123,8 @@ impl Named {
         command.spawn().unwrap()
     }
 
-    /// Names of all objects of this cluster in the engine.
+    /// The names of this cluster's containers, networks and volumes, as the container engine lists
+    /// them.
     fn left(&self) -> Vec<String> {
         let prefix = format!("quorate-{}", self.0);
         let (_, containers) = ask("GET", "/containers/json?all=1", &Value::Null).unwrap();

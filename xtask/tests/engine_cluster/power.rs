@@ -57,8 +57,8 @@ fn member(node: &Value) -> Option<[String; 3]> {
     Some([text(&node["name"]), text(&node["address"]), text(&own["id"])])
 }
 
-/// `outage` stops all nodes at the same time. This function checks that each node keeps its name,
-/// address, member id and data.
+/// Checks that each node keeps its name, address, member id and data after an outage. The closure
+/// `outage` must stop all nodes at the same time.
 fn comes_back(demo: &Named, outage: impl FnOnce()) {
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     demo.expect(0, &["exec", "h1", "--", &format!("{PUT} kept yes")]);

@@ -155,7 +155,7 @@ fn lines(text: &str) -> Vec<String> {
     text.split('\n').filter(|one| starts(one)).map(line).collect()
 }
 
-/// The names of all API fields in all bodies.
+/// Returns the field names of all JSON bodies in `text`, which is recorded HTTP traffic.
 fn fields(text: &str) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     for (at, head) in text.match_indices("\r\n\r\n{") {

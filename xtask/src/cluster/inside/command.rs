@@ -101,7 +101,7 @@ fn sweep(mark: &str) -> ExecRequest {
     ExecRequest { argv: vec!["sh".to_owned(), "-c".to_owned(), script], env: vec![] }
 }
 
-/// A number that is unique among the commands of this process.
+/// Returns a new number on each call, to distinguish the commands that this process runs in nodes.
 fn token() -> u64 {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(1);

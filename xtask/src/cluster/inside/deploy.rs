@@ -20,7 +20,7 @@ use crate::ui::Ui;
 /// Time limit for `quorate deploy`. It matters only if the command hangs, because the command
 /// normally ends within its own `--wait`.
 const LIMIT: Duration = Duration::from_secs(3600);
-/// Time limit for creating or removing the directory in the node.
+/// Time limit for creating or removing a deploy's temporary directory in a node.
 const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
@@ -83,8 +83,8 @@ impl Sent {
     }
 }
 
-/// `cluster deploy`: deploys a directory from one running node. Prints the output of
-/// `quorate deploy`, and returns its exit code.
+/// `cluster deploy`: copies a directory to a running node and runs `quorate deploy` there. Prints
+/// that command's output, and returns its exit code.
 ///
 /// # Errors
 /// No node runs, or the directory cannot be copied.

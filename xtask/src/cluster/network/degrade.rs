@@ -147,7 +147,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Deletes the volumes that record these faults. This does not change the network of any node.
+    /// Deletes the records of the network faults in `gone`. Each record is an empty volume with
+    /// labels. This does not change the network of any node.
     pub(crate) async fn unwear<'w>(
         &self,
         gone: impl Iterator<Item = &'w Wear>,
@@ -165,7 +166,8 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // List the containers again, so that newly started timer containers are removed too.
+        // Remove the helper containers that handle this node's current faults. Ask the engine for a
+        // fresh list, because a helper may have started since this command last listed them.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;
@@ -196,8 +198,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Measures a fault by sending probes to other nodes. Returns `None` if no other node is
-    /// running and reachable.
+    /// Pings other nodes to check that the fault `new` causes the requested loss, delay or rate.
+    /// Returns the measurement, or `None` if no other node is running and reachable.
     async fn measure(&self, new: &Wear, tools: &str) -> anyhow::Result<Option<Shown>> {
         let (cuts, _) = self.cuts();
         let cut = |peer: u8| {

@@ -36,7 +36,7 @@ pub(crate) struct CutOptions {
     pub(crate) mode: Mode,
     /// How long the cut lasts. `None` if it lasts until it is healed.
     pub(crate) lasting: Option<Duration>,
-    /// Drop only the packets that the first side sends.
+    /// Whether to block only one direction: from the first group of nodes to the second group.
     pub(crate) one_way: bool,
 }
 
@@ -123,8 +123,8 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// Changes the routes of these nodes to match the wanted cuts. Skips nodes that are neither
-    /// running nor paused.
+    /// Changes the routes of these nodes, so that only the connections in `wanted` are blocked.
+    /// Skips nodes that are neither running nor paused.
     pub(crate) async fn apply(
         &self,
         nodes: &BTreeSet<u8>,
@@ -147,8 +147,9 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // Remove the node's old timers: the helper containers that end its cuts on expiry. List the
-        // containers again, so that newly started timers are removed too.
+        // A timer is a helper container that unblocks the node's connections when their time is up.
+        // Remove the node's old timers. Ask the engine for a fresh list, because a timer may have
+        // started since this command last listed the containers.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;
@@ -195,8 +196,8 @@ impl<'a> Scene<'a> {
         labels
     }
 
-    /// Probes every cut between running nodes. Returns the number of probes, and the connections
-    /// that worked despite the cut.
+    /// Checks that the connections in `cuts` are really blocked, if both of their nodes are
+    /// running. Returns the number of probes, and the connections that still worked.
     pub(crate) async fn probe(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<(usize, Vec<String>)> {
         let nodes: BTreeSet<u8> = cuts.iter().map(|cut| cut.node).collect();
         let (mut tried, mut through) = (0, Vec::new());
@@ -255,7 +256,7 @@ pub(crate) async fn partition(
     scene.cut(pairs, manner, &[(one, other)], (stop, ui)).await
 }
 
-/// `cluster isolate`: cuts each of these nodes off from every other one.
+/// `cluster isolate`: cuts each named node off from all other nodes of the cluster.
 ///
 /// # Errors
 /// The same as for [`partition`].
@@ -340,7 +341,8 @@ pub(crate) fn say(sides: &[(Vec<u8>, Vec<u8>)], manner: CutOptions, ui: &Ui) {
     }
 }
 
-/// Ends the cuts of the named nodes, or all cuts.
+/// `cluster heal`: ends the network faults that involve the named nodes. If no node is named, ends
+/// all network faults.
 ///
 /// # Errors
 /// The cluster or a node does not exist, or a route cannot be removed.
@@ -573,8 +575,8 @@ impl Scene<'_> {
                 let there = routes.iter().any(routed) || drawn.contains(cut);
                 let state = match state {
                     State::Running if there => "in force",
-                    // The cut is recorded, but its route is missing. Another program has restarted
-                    // the node or removed the route.
+                    // The connection should be blocked, but the route that blocks it is missing.
+                    // Another program has restarted the node or removed the route.
                     State::Running => "not in force",
                     State::Paused => "in force",
                     _ => "when it starts",

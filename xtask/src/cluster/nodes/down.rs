@@ -13,7 +13,7 @@ use crate::image;
 use crate::paths::Exit;
 use crate::ui::{Ui, counted};
 
-/// The number of removed objects.
+/// How many containers, networks and volumes were removed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Removed {
     containers: usize,

@@ -25,7 +25,8 @@ use crate::ui::Ui;
 const SAVE: Duration = Duration::from_secs(60);
 /// How long to wait for the restored cluster to become ready.
 const READY: Duration = Duration::from_secs(60);
-/// The path of the snapshot in the first node.
+/// The path in node h1 to which `restore` copies the snapshot file. That node restores the data
+/// before the other nodes join.
 const GIVEN: &str = "/var/lib/quorate-restore.db";
 
 /// `cluster snapshot save`: tries the running nodes in turn until one has saved a snapshot.

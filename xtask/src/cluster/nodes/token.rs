@@ -14,8 +14,8 @@ use crate::project::{AGENT_PATH, STATE};
 
 /// How long to wait until the first member can create tokens. The member usually needs one second.
 const FOUNDING: Duration = Duration::from_secs(30);
-/// Pause before the nodes are asked again. Polling is necessary, because no event signals that a
-/// node is ready.
+/// The time between two attempts to get a join token. Polling is necessary, because no event
+/// signals that a node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 /// Lifetime of the token. It is longer than any run of `cluster up`.
 const GOOD: &str = "1h";

@@ -45,7 +45,7 @@ pub(crate) struct UpOptions {
     pub(crate) parallel: usize,
     /// Files for new nodes. They are copied before the nodes start.
     pub(crate) files: BTreeMap<String, Vec<FileEntry>>,
-    /// The folder for the logs of all nodes after a failure.
+    /// The folder in which the nodes' logs are saved if the cluster does not become ready.
     pub(crate) logs: Option<PathBuf>,
 }
 

@@ -182,7 +182,7 @@ fn environment() -> String {
     )
 }
 
-/// The text of one file.
+/// Returns the text of the Compose file for `preset`.
 fn render(preset: &Preset) -> anyhow::Result<String> {
     let (wanted, place) = (wanted(preset.nodes, preset.voters), &preset.place);
     let owner = Owner { place: String::new(), pid: 0, started: 0 };

@@ -14,10 +14,11 @@ pub(crate) const NODE: &str = "dev.quorate.node";
 pub(crate) const ROLE: &str = "dev.quorate.role";
 /// Digest of the object's settings.
 pub(crate) const SPEC: &str = "dev.quorate.spec";
-/// The digest of an image's inputs. This label is on the image, and on each node that runs the
-/// image.
+/// The label that holds the digest of an image's content. It is on the image, and on each node that
+/// runs the image.
 pub(crate) use crate::image::IMAGE_KEY;
-/// The process that created the object, in the format of [`Owner::to_label`].
+/// The label that names the process that created a container, network or volume.
+/// [`Owner::to_label`] defines the format.
 pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// How long the cluster lives (see [`Lease`]). The value is `keep` for a user's cluster, and `book`
 /// for a temporary cluster.
@@ -25,7 +26,7 @@ pub(crate) const LEASE: &str = "dev.quorate.lease";
 /// When the object was created, in seconds of Unix time. The toolkit stores this time itself,
 /// because container engines report no usable creation time for networks and volumes.
 pub(crate) const MADE: &str = "dev.quorate.made";
-/// Network label: the first published port of the cluster.
+/// A label on the cluster's network. It holds the first published port of the cluster.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
 /// The number of nodes in the cluster. This label is on the network, and on the volume that marks
 /// the cluster as fully created.
@@ -33,13 +34,15 @@ pub(crate) const NODES: &str = "dev.quorate.nodes";
 
 /// Label of a state volume: the cluster's subnet at the time when the volume was created.
 pub(crate) const SUBNET: &str = "dev.quorate.subnet";
-/// Network label: `yes` if the cluster keeps the state of its nodes.
+/// A label on the cluster's network. It is `yes` if a node's state directory is kept when the node
+/// is removed.
 pub(crate) const PERSIST: &str = "dev.quorate.persist";
-/// Network label: the number of voters that the cluster was created with.
+/// A label on the cluster's network. It holds the number of voters that the cluster was created
+/// with.
 pub(crate) const VOTERS: &str = "dev.quorate.voters";
-/// Network label: the memory of each node in bytes.
+/// A label on the cluster's network. It holds the memory limit of each node, in bytes.
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
-/// Network label: the CPU limit of each node, in billionths of a processor.
+/// A label on the cluster's network. It holds each node's CPU limit, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
 /// The toolkit records each network cut as an empty volume with labels. This label names the node
 /// that cannot be reached. The label [`NODE`] names the sending node.
@@ -50,7 +53,8 @@ pub(crate) const MODE: &str = "dev.quorate.mode";
 /// The strength of a network fault (packet loss, delay or rate limit), as numbers separated by
 /// spaces. The toolkit records each such fault as an empty volume with this label.
 pub(crate) const AMOUNT: &str = "dev.quorate.amount";
-/// When a fault ends, in seconds of Unix time. Empty if it lasts until it is healed.
+/// The label that holds the end time of a network fault, in seconds of Unix time. The value is
+/// empty if the fault lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// The job of a helper container. For a helper of node h1, the value is:
 ///
@@ -68,7 +72,7 @@ pub(crate) const TIMER: &str = "dev.quorate.timer";
 /// - `manual`: no agent runs until a user starts one.
 pub(crate) const AGENT: &str = "dev.quorate.agent";
 
-/// The current value of [`SCHEMA`].
+/// The format version that this toolkit writes into the label [`SCHEMA`].
 pub(crate) const SCHEMA_NOW: &str = "1";
 
 /// Whether a cluster belongs to a user or is temporary. This determines whether `gc` may remove the
@@ -77,8 +81,8 @@ pub(crate) const SCHEMA_NOW: &str = "1";
 pub(crate) enum Lease {
     /// A user's cluster. Only `cluster down` removes it.
     Keep,
-    /// The cluster of a chapter, an example or a test. `gc` removes the cluster after the process
-    /// that created it has ended.
+    /// The cluster is temporary: it belongs to a chapter, an example or a test. `gc` removes the
+    /// cluster after the process that created it has ended.
     Book,
 }
 

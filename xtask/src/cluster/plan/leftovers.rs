@@ -35,8 +35,9 @@ pub(crate) fn leftovers(
     listed.clusters().into_iter().filter(left).collect()
 }
 
-/// Whether one cluster's objects are abandoned, so that `gc` may remove them. A user's cluster
-/// ([`Lease::Keep`]) qualifies only if `up` never finished creating it.
+/// Whether `gc` may remove a cluster as abandoned. `ours` lists the cluster's containers, networks
+/// and volumes. A user's cluster ([`Lease::Keep`]) qualifies only if `up` never finished creating
+/// it.
 pub(crate) fn left_over(
     ours: &Listed,
     now: u64,
@@ -79,8 +80,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// The listing of a minimal cluster: a network and no containers. If `finished` is set, the
-    /// listing also has the volume that marks a fully created cluster.
+    /// What the engine would list for a cluster with a network and no containers. If `finished` is
+    /// set, the result also has the volume that marks a fully created cluster.
     fn listed(lease: Lease, finished: bool, made: u64) -> Listed {
         let wanted = Wanted { lease, ..wanted(1) };
         let labels = wanted.network(&PLACE, &owner(), made).labels;

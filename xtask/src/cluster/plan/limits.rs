@@ -3,7 +3,7 @@
 /// Default memory limit of a node. etcd preallocates its write-ahead log, and that space counts
 /// towards the limit.
 pub(crate) const MEMORY: i64 = 256 << 20;
-/// Default processor time of a node, in billionths of a processor.
+/// The default CPU limit of a node, in billionths of a processor.
 pub(crate) const NANO_CPUS: i64 = 1_000_000_000;
 /// Number of nodes that are created at the same time. A higher number is not faster on two cores.
 pub(crate) const PARALLEL: usize = 4;

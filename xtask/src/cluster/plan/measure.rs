@@ -25,7 +25,8 @@ impl Measure {
         }
     }
 
-    /// The permitted units of a number, each with its factor.
+    /// The unit suffixes that a user may write, such as `s` in `2s`. Each comes with the factor
+    /// that converts the value to percent, milliseconds or kbit/s.
     fn units(self) -> &'static [(&'static str, u32)] {
         match self {
             Measure::Loss => &[("%", 1), ("", 1)],

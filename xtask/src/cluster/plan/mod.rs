@@ -123,7 +123,7 @@ pub(crate) enum Step {
     Start(u8),
     /// Resume the n-th node.
     Unpause(u8),
-    /// Create the volume that marks the cluster as complete.
+    /// Record that `up` has created the whole cluster. The record is an empty volume with labels.
     Marker,
 }
 
@@ -162,7 +162,8 @@ impl Conflict {
     }
 }
 
-/// Lists the steps that turn the existing objects into the requested cluster.
+/// Lists the steps that `up` needs to create the cluster `wanted`. `listed` holds the containers,
+/// networks and volumes that already exist.
 ///
 /// # Errors
 /// An unrelated container, network or volume has a name that the cluster needs. Or the cluster

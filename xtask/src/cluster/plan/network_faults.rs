@@ -60,7 +60,7 @@ pub(crate) struct Wear {
     pub(crate) node: u8,
     /// The fault.
     pub(crate) kind: Kind,
-    /// The other nodes that the fault affects. An empty list means all nodes.
+    /// The fault affects only the traffic with these nodes. An empty list means all nodes.
     pub(crate) peers: Vec<u8>,
     /// When the fault began, in seconds of Unix time.
     pub(crate) since: u64,
@@ -113,14 +113,14 @@ impl Wear {
         self.volume("") == other.volume("")
     }
 
-    /// Name of the Docker volume that records this network fault. A node has one volume for each
-    /// kind of fault.
+    /// The toolkit records this fault as an empty Docker volume. Returns the name of that volume. A
+    /// node has one volume for each kind of fault.
     pub(crate) fn volume(&self, cluster: &str) -> String {
         format!("quorate-{cluster}-{}-{}", self.kind.word(), names::node(self.node))
     }
 
-    /// The labels of the volume that records the fault. The volume gets the same owner as the
-    /// cluster's network.
+    /// The toolkit records this fault as an empty Docker volume. Returns the labels of that volume.
+    /// The volume gets the same owner as the cluster's network.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let amount = match self.kind {
@@ -187,9 +187,9 @@ pub(crate) fn recorded(ours: &Listed) -> Vec<Wear> {
     all
 }
 
-/// The script that makes a node's network faults match the list `all`. A helper container runs it.
-/// The script ends with an error at the first fault that the kernel does not support. It prints
-/// [`BY_SHIM`] if `netshim` is needed for a delay.
+/// Returns a script that clears the old faults of `node`, then applies its faults from the list
+/// `all`. A helper container runs the script. The script ends with an error at the first fault that
+/// the kernel does not support. It prints [`BY_SHIM`] if `netshim` is needed for a delay.
 pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     let [a, b, c] = place.subnet;
     let mut lines = vec![
@@ -246,7 +246,7 @@ fn addresses(peers: &[u8], node: u8, place: &Place) -> String {
     addresses.join(", ")
 }
 
-/// The delay fault of a node, if it has one.
+/// Finds the fault that delays the packets of `node`.
 pub(crate) fn late(node: u8, all: &[Wear]) -> Option<&Wear> {
     all.iter().find(|wear| wear.node == node && matches!(wear.kind, Kind::Delay(..)))
 }
@@ -303,8 +303,8 @@ pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<S
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// The script that measures a fault by sending probes to this address. A helper container runs it
-/// in the node's network.
+/// Returns the `ping` command that measures the packet loss, delay or rate towards `address`. A
+/// helper container runs the command in the node's network.
 pub(crate) fn probe(kind: Kind, address: &str) -> String {
     match kind {
         Kind::Loss(_) => format!("ping -c {LOSS_PROBES} -i 0.005 -W 1 -q {address}"),
@@ -324,7 +324,7 @@ fn size(kbit: u32) -> u32 {
 pub(crate) struct Shown {
     /// Number of probes that were sent.
     pub(crate) sent: u32,
-    /// Number of answers.
+    /// Number of probes (pings) that were answered.
     pub(crate) back: u32,
     /// Mean round-trip time in milliseconds.
     pub(crate) mean_ms: f64,

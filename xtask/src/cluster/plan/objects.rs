@@ -21,8 +21,8 @@ pub(crate) enum Agent {
     Running,
     /// Like `Running`, but without TLS.
     Insecure,
-    /// `quorate run ... empty` with TLS. The agent has no graph file and applies the graphs from
-    /// `quorate deploy`.
+    /// The agent uses TLS and starts without a graph file. It applies the graphs that
+    /// `quorate deploy` sends.
     Empty,
     /// No agent runs. The node sleeps until a user starts an agent.
     Manual,
@@ -41,14 +41,14 @@ pub(crate) struct Wanted {
     pub(crate) lease: Lease,
     /// Whether and how the nodes run an agent.
     pub(crate) agent: Agent,
-    /// Whether the network has no connection to the outside. In that case, ports cannot be
-    /// published.
+    /// Whether the cluster's network is isolated from the outside. An isolated network cannot
+    /// publish ports.
     pub(crate) internal: bool,
     /// Whether the state of the nodes is kept when they are removed.
     pub(crate) persist: bool,
     /// Memory of each node in bytes.
     pub(crate) memory: i64,
-    /// Processor time of each node, in billionths of a processor.
+    /// The CPU limit of each node, in billionths of a processor.
     pub(crate) nano_cpus: i64,
     /// The subnet and ports that the user wants.
     pub(crate) site: Site,
@@ -86,8 +86,9 @@ impl Wanted {
         spec
     }
 
-    /// The digest of the network's settings, for its label. The digest leaves out the subnet,
-    /// because any free subnet is suitable.
+    /// Returns a digest of the network's settings. It is stored in the label [`labels::SPEC`], so
+    /// that `up` can detect changed settings. The digest leaves out the subnet, because any free
+    /// subnet is suitable.
     pub(crate) fn network_digest(&self) -> String {
         digest(&(self.internal, self.lease.as_str()))
     }
@@ -124,9 +125,9 @@ impl Wanted {
         }
     }
 
-    /// The digest of a node's settings, for its label. The digest leaves out the seeds, because
-    /// they can differ when the node is recreated. It also leaves out the image, which has its own
-    /// label.
+    /// Returns a digest of a node's settings. It is stored in the label [`labels::SPEC`], so that
+    /// `up` can detect changed settings. The digest leaves out the seeds, because they can differ
+    /// when the node is recreated. It also leaves out the image, which has its own label.
     pub(crate) fn node_digest(&self, number: u8, place: &Place) -> String {
         let base = digest(&(
             self.command(number, place, &[]),
@@ -218,7 +219,7 @@ impl Wanted {
 }
 
 impl Agent {
-    /// Whether the container runs an agent that needs a token to join.
+    /// Whether the container runs an agent with TLS. Such an agent needs a token to join a cluster.
     pub(crate) fn has_tls(self) -> bool {
         matches!(self, Agent::Running | Agent::Empty)
     }

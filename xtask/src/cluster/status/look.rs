@@ -20,7 +20,7 @@ const ANSWER: Duration = Duration::from_secs(3);
 const KILLED: &str = "cd /sys/fs/cgroup; \
     grep -h '^oom_kill ' memory.events memory/memory.oom_control 2>/dev/null; true";
 
-/// The cluster with the status of its agents. Queries all agents at the same time.
+/// Asks all agents for their status at the same time, and returns the state of the whole cluster.
 pub(crate) async fn view(engine: &Engine, cluster: &str, ours: &Listed) -> View {
     let mut view = View::new(cluster, ours, lock::now());
     join_all(view.nodes.iter_mut().map(|node| fill(engine, node))).await;

@@ -30,7 +30,7 @@ pub(crate) struct Node {
     pub(crate) state: State,
     /// Whether the node should run an agent.
     pub(crate) managed: bool,
-    /// Whether its agent was queried.
+    /// Whether the toolkit has asked this node's agent for its status.
     pub(crate) asked: bool,
     /// The container's exit code, and whether it ran out of memory. `None` if it has not exited.
     pub(crate) ended: Option<(i64, bool)>,
@@ -52,7 +52,7 @@ pub(crate) enum Goal {
 }
 
 impl Goal {
-    /// Whether this node must keep running for the goal to be reached.
+    /// Whether this goal can be reached only if the node `host` keeps running.
     pub(crate) fn needs(&self, host: &str) -> bool {
         match self {
             Goal::All => true,
@@ -71,11 +71,11 @@ pub(crate) struct View {
     pub(crate) nodes: Vec<Node>,
     /// Number of voters that the cluster was created with.
     pub(crate) voters: usize,
-    /// Address and published port of each node.
+    /// One pair for each node: its IP address, and the `host:port` for clients on this machine.
     pub(crate) addresses: Vec<(String, String)>,
-    /// The active cuts.
+    /// The connections between nodes that the toolkit is currently blocking.
     pub(crate) cuts: BTreeSet<Cut>,
-    /// The active packet losses, delays and rate limits.
+    /// The packet losses, delays and rate limits that the toolkit is currently injecting.
     pub(crate) wears: Vec<Wear>,
 }
 
@@ -152,8 +152,9 @@ impl View {
         format!("{} of {}", self.voting(), counted(self.target(), "voter"))
     }
 
-    /// The desired size, limited by the number of nodes. If no agent reports a desired size,
-    /// returns the number of voters that the cluster was created with.
+    /// How many voters the cluster should have: the desired size that the agents report, but at
+    /// most the number of nodes. If no agent reports a desired size, returns the number of voters
+    /// that the cluster was created with.
     fn wanted(&self) -> usize {
         self.desired().map_or(self.voters, |said| said.min(self.nodes.len()))
     }
@@ -358,7 +359,8 @@ impl Node {
         }
     }
 
-    /// The node's condition, with the reason that its agent reports.
+    /// Describes the node's condition in a few words. If the agent reports a reason, the reason
+    /// follows in parentheses.
     fn account(&self) -> String {
         match self.agent["reason"].as_str() {
             Some(reason) if self.state == State::Running => {

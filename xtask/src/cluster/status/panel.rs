@@ -21,9 +21,9 @@ const COLUMNS: [(&str, Constraint); 8] = [
     ("FAULTS", Constraint::Fill(1)),
 ];
 
-/// The data to show.
+/// Everything that the full-screen status display shows about a cluster.
 pub(crate) struct Panel {
-    /// The cluster at the last update. `None` before the first update.
+    /// The most recently read state of the cluster. `None` at first, and after a failed update.
     pub(crate) view: Option<View>,
     /// Why the last update failed.
     pub(crate) trouble: Option<String>,
@@ -33,7 +33,7 @@ pub(crate) struct Panel {
     pub(crate) at: String,
 }
 
-/// Draws the data on the whole screen.
+/// Draws the cluster's status on the whole screen.
 pub(crate) fn draw(frame: &mut Frame<'_>, cluster: &str, panel: &Panel) {
     let nodes = panel.view.as_ref().map_or(0, |view| view.nodes.len());
     let high = u16::try_from(nodes).unwrap_or(u16::MAX).saturating_add(3);
@@ -95,7 +95,7 @@ fn table(view: &View) -> Table<'static> {
         .column_spacing(1)
 }
 
-/// The table row of each node.
+/// Returns the cell texts for the table of nodes, with one row per node.
 fn cells(view: &View) -> Vec<Vec<String>> {
     let table = view.table();
     let each = view.nodes.iter().zip(table.into_iter().skip(1));

@@ -54,14 +54,14 @@ struct Made {
     created: i64,
 }
 
-/// A volume's record, which contains only its labels.
+/// A volume as the local engine stores it: only a name and labels.
 #[derive(Debug, Serialize, Deserialize)]
 struct Marked {
     name: String,
     labels: Labels,
 }
 
-/// An image's record.
+/// The metadata of an image, as the local engine stores it in `image.json`.
 #[derive(Debug, Serialize, Deserialize)]
 struct Stored {
     tag: String,
@@ -81,7 +81,8 @@ impl From<io::Error> for EngineError {
 }
 
 impl Local {
-    /// The local engine of this user.
+    /// Creates the engine that runs nodes as plain processes. By default, it keeps its files below
+    /// the current user's home directory.
     ///
     /// # Errors
     /// The system is not Linux. Only Linux assigns all of 127.0.0.0/8 to the machine.
@@ -113,8 +114,8 @@ impl Local {
         }
     }
 
-    /// The resources of this machine. The local engine cannot limit a node's use of these
-    /// resources.
+    /// Reports this machine's processors and memory. The local engine cannot limit how much of them
+    /// a node uses.
     pub(crate) fn machine(&self) -> Machine {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -130,7 +131,7 @@ impl Local {
         }
     }
 
-    /// Nodes, running or not.
+    /// Lists all nodes, including stopped ones, as if they were containers.
     pub(crate) fn containers(&self) -> Answer<Vec<Container>> {
         let mut all = Vec::new();
         for name in names(&self.root.join("nodes"))? {
@@ -327,7 +328,7 @@ impl Local {
     }
 }
 
-/// The folder of a node.
+/// Gives access to the files of one node of the local engine.
 struct Node {
     folder: PathBuf,
     images: PathBuf,

@@ -117,7 +117,7 @@ async fn pass_on(from: impl AsyncRead + Unpin, to: mpsc::Sender<String>) {
     }
 }
 
-/// A node's log. Each line starts with its time.
+/// A node's log file. Each line starts with a timestamp.
 struct Log {
     path: PathBuf,
     file: File,

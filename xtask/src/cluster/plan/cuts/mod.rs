@@ -51,9 +51,9 @@ impl Mode {
 /// own number in both fields.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cut {
-    /// Number of the node that sends.
+    /// The node whose outgoing packets are blocked, such as 1 for h1.
     pub(crate) node: u8,
-    /// Number of the node that the sender cannot reach.
+    /// The destination of the blocked packets, such as 2 for h2.
     pub(crate) peer: u8,
     /// How the traffic is blocked.
     pub(crate) mode: Mode,
@@ -64,7 +64,7 @@ pub(crate) struct Cut {
 }
 
 impl Cut {
-    /// Whether the cut is active at the time `now`.
+    /// Whether the connection should still be blocked at the time `now`.
     pub(crate) fn holds(&self, now: u64) -> bool {
         self.until.is_none_or(|until| now < until)
     }
@@ -75,8 +75,9 @@ impl Cut {
         format!("quorate-{cluster}-cut-{node}-{peer}")
     }
 
-    /// The labels of the Docker volume that records this network cut. The volume gets the same
-    /// owner as the cluster's network, so it is removed with the cluster.
+    /// The toolkit records a blocked connection as an empty Docker volume. Returns the labels of
+    /// that volume. The volume gets the same owner as the cluster's network, so it is removed with
+    /// the cluster.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let until = self.until.map(|until| until.to_string()).unwrap_or_default();
@@ -103,7 +104,7 @@ impl Cut {
         }
     }
 
-    /// The cut as JSON.
+    /// Describes this network fault for a command's JSON output.
     pub(crate) fn json(&self, state: &str) -> Value {
         let mut fault = json!({
             "node": names::node(self.node),
@@ -135,7 +136,8 @@ impl Cut {
     }
 }
 
-/// The labels that an object inherits from the cluster's network, such as its owner.
+/// Copies the labels that the cluster's network shares with its volumes and helper containers.
+/// Examples are the cluster's name and owner.
 pub(crate) fn inherited(network: &Labels) -> Labels {
     [labels::SCHEMA, labels::CLUSTER, labels::OWNER, labels::LEASE, labels::MADE]
         .map(|name| (name.to_owned(), get(network, name).to_owned()))
@@ -186,8 +188,8 @@ pub(crate) fn ring(nodes: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     Ok(sides.filter(|(_, far)| !far.is_empty()).collect())
 }
 
-/// Splits all nodes except `over` into two groups for a bridge partition. The groups cannot reach
-/// each other, but the node `over` reaches both.
+/// Plans a bridge partition: two groups of nodes cannot reach each other, but the node `over`
+/// reaches both. Returns the two groups.
 ///
 /// # Errors
 /// There are fewer than two nodes besides `over`.
@@ -254,8 +256,8 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     lines.join("; ")
 }
 
-/// The script that ends each cut of a node when that cut expires. A helper container runs the
-/// script. `None` if none of the node's cuts has an end time.
+/// Returns a script that unblocks each blocked connection of `node` when its time is up. A helper
+/// container runs the script. Returns `None` if none of these connections has an end time.
 pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> Option<String> {
     let mut timed: Vec<(u64, u8)> = (cuts.iter())
         .filter(|cut| cut.node == node)
