@@ -7,7 +7,7 @@ use std::path::Path;
 use super::StartError;
 use super::records::keys::HostRecord;
 
-/// The agent that claims the name.
+/// An agent that wants to reserve its host name in the store.
 #[derive(Clone, Copy, Debug)]
 pub struct Asking<'a> {
     /// The requested name.

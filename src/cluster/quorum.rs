@@ -10,7 +10,7 @@ pub fn quorum(voters: usize) -> usize {
 pub struct Votes {
     /// All voters.
     pub voters: usize,
-    /// The voters that answer.
+    /// How many of the voters answer.
     pub up: usize,
 }
 

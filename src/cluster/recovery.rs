@@ -65,7 +65,7 @@ pub struct Survey {
     pub votes: bool,
     /// This host.
     pub own: Survivor,
-    /// The other voters that answer.
+    /// The voters on other hosts that answered a status request.
     pub others: Vec<Survivor>,
     /// The host whose data the recovery uses (`--from`).
     pub named: Option<String>,
@@ -152,7 +152,8 @@ pub fn sentence(found: &Survey, copy: &str) -> String {
     )
 }
 
-/// The stored result of a recovery that an agent ran before its restart.
+/// The result of a recovery, as saved in the state directory. The agent restarts during a recovery,
+/// so the result cannot stay in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// The ID of the recovery request.

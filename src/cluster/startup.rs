@@ -8,13 +8,13 @@ use super::state_folder::Phase;
 pub struct StartFacts {
     /// The stage of this host's membership, as recorded in the state directory.
     pub phase: Phase,
-    /// The owner of the etcd data in the state directory.
+    /// Whether the state directory has etcd data, and which etcd member wrote that data.
     pub data: DataOwner,
     /// The state directory belongs to a cluster.
     pub knows_cluster: bool,
     /// `--seeds` names at least one other host.
     pub seeds: bool,
-    /// The answers of other hosts.
+    /// What the agent learned when it asked other hosts for the member list.
     pub contact: Contact,
     /// Whether this host can run etcd.
     pub server: Server,
@@ -31,7 +31,8 @@ pub enum Server {
     Nowhere,
 }
 
-/// The owner of the etcd data in a state directory.
+/// Whether the etcd data in a state directory was written by this host's member or by another
+/// member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataOwner {
     /// The directory has no etcd data.
@@ -53,7 +54,8 @@ impl DataOwner {
     }
 }
 
-/// The answers from the seeds and the stored endpoints.
+/// The result of asking for the member list at startup. The agent asks the seeds, and the URLs that
+/// it saved in an earlier run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
     /// No host answers.
@@ -67,9 +69,9 @@ pub enum Contact {
 /// Whether the cluster's member list contains this host's member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listed {
-    /// The member is listed.
+    /// The member list contains this host's member ID.
     Yes,
-    /// The member is not listed, or this host has no member ID.
+    /// The member list lacks this host's member ID, or this host has no such ID.
     No,
 }
 
@@ -85,12 +87,13 @@ pub enum Start {
     Seek,
     /// Start etcd with the stored list of members.
     Spawn,
-    /// Archive the data and offer to join.
+    /// This host's etcd data is no longer valid. Archive it, then volunteer as a new member.
     Archive,
     /// The etcd data are missing. Ask the cluster to remove this host's old member, then volunteer
     /// as a new member.
     DiskLost,
-    /// Finish leaving, then offer to join.
+    /// An earlier run began to leave the cluster. This host has no etcd data, but is still in the
+    /// member list. Ask the cluster to remove the old member, then volunteer as a new member.
     FinishLeaving,
     /// Reject the start: the state directory has etcd data, but no record of a membership.
     RefuseData,
@@ -98,13 +101,14 @@ pub enum Start {
     RefuseLost,
     /// Reject the start: all hosts that answer belong to another cluster.
     RefuseForeign,
-    /// Reject the start: the host never runs etcd, and has no cluster to use.
+    /// Reject the start: `--no-server` is set, but the host has no seeds and knows no cluster.
     RefuseNoSeeds,
     /// Reject the start: the host would create a cluster, but has no etcd.
     RefuseNoEtcd,
 }
 
-/// Selects the first step.
+/// Decides what a starting agent does first: for example, create a cluster, look for one, or
+/// restart etcd.
 pub fn decide(facts: StartFacts) -> Start {
     use Start::{Archive, DiskLost, FinishLeaving, Found, FoundAgain, Spawn};
     match (facts.server, table(facts)) {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::member_id;
 use super::records::timers::Timers;
 
-/// The format version of the file.
+/// The format version of `identity.json`.
 pub const VERSION: u32 = 1;
 
 /// The phase of this host's etcd membership, as saved in the state directory.
@@ -42,17 +42,17 @@ pub struct StateIdentity {
     pub machine: String,
     /// The UUID of the cluster, once known.
     pub cluster_uuid: Option<String>,
-    /// etcd's id of the cluster, once seen.
+    /// The ID that etcd assigned to the cluster; `None` until this host has learned it.
     #[serde(default, with = "member_id::optional_hex")]
     pub cluster_id: Option<u64>,
     /// etcd's `--initial-cluster-token`, generated when the cluster was created.
     pub token: Option<String>,
-    /// etcd's member id of this host.
+    /// The ID of the etcd member that this host runs.
     #[serde(default, with = "member_id::optional_hex")]
     pub member: Option<u64>,
-    /// The stage of the membership.
+    /// How far this host has got in joining or leaving the cluster.
     pub phase: Phase,
-    /// `name=url` of every member at the time of joining.
+    /// `name=url` of every member, as of the time when this host joined.
     #[serde(default)]
     pub initial_cluster: Vec<String>,
     /// The last advertised peer URLs.
@@ -72,18 +72,18 @@ pub struct StateIdentity {
     /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
-    /// Whether every member has a member certificate. If so, this host's etcd accepts only peers
-    /// that present such a certificate.
+    /// Whether this host's etcd rejects peers unless their certificate marks them as members. This
+    /// is set only when all members have such a certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
-    /// The cluster options of the last start, without secrets. Earlier versions of quorate did not
-    /// store them.
+    /// The cluster flags with which the agent was last started, without secrets. Earlier versions
+    /// of quorate did not store them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
 }
 
 impl StateIdentity {
-    /// Whether this host is a member whose last peer URLs used plain HTTP.
+    /// Whether this host is a member, and its saved peer URLs use plain HTTP.
     pub fn is_member_without_tls(&self) -> bool {
         self.phase == Phase::Member && self.peer.iter().any(|url| url.starts_with("http://"))
     }
@@ -159,9 +159,9 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether etcd data belongs to another state directory. The parameters are the member ID and
-    /// the cluster ID found in the data. Each is compared with the ID stored in `self`, if there is
-    /// one.
+    /// Whether the etcd data on disk was written by a member other than this host's. `member` and
+    /// `cluster` are the IDs found in that data. Each is compared with the ID stored in `self`, if
+    /// there is one.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

@@ -44,9 +44,9 @@ pub struct Nomination {
 /// [`Command`] can refer to that message with [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The agent has selected its first step.
+    /// The agent has started, and has decided what to do first, such as create or join a cluster.
     Begin {
-        /// The selected first step.
+        /// The first thing to do, as chosen by [`crate::cluster::startup::decide`].
         start: Start,
         /// The membership phase that is stored in the state directory.
         phase: Phase,
@@ -62,14 +62,14 @@ pub enum Event {
     /// No member answers yet. The event's message says which members were tried and why they
     /// failed. The current command continues.
     Silent,
-    /// Something other than a missing answer blocks the current command, which keeps trying. For
-    /// example, a member rejects this host, or a seed belongs to another cluster. The event's
-    /// message gives the reason.
+    /// The current command has met an obstacle. For example, a member rejects this host, or a seed
+    /// belongs to another cluster. The event's message gives the reason. The command keeps trying.
     Barred,
     /// The key that reserves this host's name in the store has expired or was written again. The
     /// host's offer to run etcd expires together with that key, so the offer must be written again.
     Claim,
-    /// The current nomination of this host.
+    /// The controller asks this host to start etcd as a new member. `None` means that the store
+    /// holds no such request.
     Order(Option<Nomination>),
     /// The result of a probe of this host's etcd.
     Look {
@@ -82,7 +82,7 @@ pub enum Event {
     ChildEnded {
         /// Why etcd exited. etcd's last log line accompanies the event as its message.
         cause: Cause,
-        /// The other voters have a quorum without this member.
+        /// Whether the remaining voters still form a quorum while this host's etcd is down.
         others: bool,
     },
     /// This host was removed from the cluster, and its etcd has not noticed. The evidence is that
@@ -92,14 +92,14 @@ pub enum Event {
     Time,
 }
 
-/// The text for a status or a log line.
+/// Selects the text to show in this host's status or in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wording {
     /// No text.
     Nothing,
     /// This text.
     Text(&'static str),
-    /// The message that came with the event.
+    /// The message of the [`Event`] that caused this command.
     Heard,
     /// The reason why this host has no usable etcd program. If the host is not meant to run etcd,
     /// this is the same as [`Wording::Nothing`].
@@ -119,7 +119,8 @@ pub enum Wording {
 pub enum Follows {
     /// The cluster is created again from scratch.
     CreateAgain,
-    /// The host cancels its failed join, and later tries to join once more.
+    /// The join has failed. The host asks the controller to remove the new member, and tries to
+    /// join again later.
     AskAgain,
     /// The host offers to join again.
     Volunteer,
@@ -130,18 +131,18 @@ pub enum Follows {
 /// A command for the I/O layer (`shell`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Report this role from now on.
+    /// Show this role in this host's status from now on.
     Say(Role, Wording),
     /// Write to the log.
     Tell(Wording, Follows),
     /// Send KILL to etcd. Its exit arrives as an event.
     Kill,
-    /// Add this host's etcd to the endpoints of the store.
+    /// Add the URL of this host's etcd to the URLs that the store client may connect to.
     UseOwn,
     /// Contact all known hosts until a member answers. Then check that the member belongs to this
     /// host's cluster.
     Seek,
-    /// Write the offer to run etcd, and retry until the store accepts it.
+    /// Announce in the store that this host is willing to run etcd. Retry until the write succeeds.
     Offer {
         /// The time of the host's first offer to run etcd. The controller prefers the host that has
         /// waited longest.
@@ -167,7 +168,7 @@ pub enum Command {
         /// The member has a vote.
         votes: bool,
     },
-    /// Correct this host's URLs in the member list, through this host's own etcd.
+    /// Ask the local etcd to correct this host's URLs in the member list.
     Correct,
     /// Archive etcd's data, but keep `identity.json` as it is. The string is the reason, which
     /// becomes part of the archive's name.
@@ -175,8 +176,8 @@ pub enum Command {
     /// Archive etcd's data, and delete the membership from `identity.json`. The string gives the
     /// reason and goes into the archive's name.
     Archive(&'static str),
-    /// Ask the controller to remove this host's old member. The request is written to the store,
-    /// with retries until the write succeeds. The string is the reason for the removal.
+    /// Ask the controller to remove this host from etcd's member list. The request is written to
+    /// the store, with retries until the write succeeds. The string is the reason for the removal.
     GiveUp(&'static str),
 }
 

@@ -59,7 +59,7 @@ fn volunteer() -> Membership {
     one
 }
 
-/// A host whose etcd has been running since second 0. The etcd has not reported a leader yet.
+/// A host whose etcd started at simulated time 0, and has not reported a leader yet.
 fn starting(phase: Phase) -> Membership {
     let founds = phase == Phase::Bootstrapping;
     let (mut one, said) = begun(if founds { Start::FoundAgain } else { Start::Spawn }, phase);
@@ -148,7 +148,8 @@ fn useless_etcd_is_stopped_and_the_start_repeated() {
         (Phase::Joining, 5, look(false, true, false), Heard, GiveUp("failed")),
         (Phase::Bootstrapping, 15, Time, Text(late), Clear("unfounded")),
         (Phase::Bootstrapping, 5, look(false, true, false), Heard, Clear("unfounded")),
-        // If a foreign etcd answers on a member's port, the member keeps its data.
+        // Some other etcd answers on this member's port. That does not prove that the member's data
+        // is wrong, so the data is kept.
         (Phase::Member, 5, look(false, true, false), Heard, Readdress),
         (Phase::Leaving, 5, look(false, true, false), Heard, Readdress),
     ] {
@@ -173,7 +174,7 @@ fn useless_etcd_is_stopped_and_the_start_repeated() {
         assert_eq!(one.until(), None, "a restart has no limit");
         assert_eq!(tell(&mut one, 9_000, &[Time, Order(None)]), [], "{phase:?}");
     }
-    // The first member tries again immediately, with the same identity.
+    // A host that failed to create the cluster tries again after a pause, with the same identity.
     let mut one = starting(Phase::Bootstrapping);
     tell(&mut one, 15, &[Time, ended(Cause::Signal), Done]);
     let until = one.until().expect("a pause");
@@ -329,8 +330,9 @@ fn each_etcd_exit_has_its_commands() {
             assert_eq!(now - ended, seconds(60), "{class:?}: time for a repair");
         }
     }
-    // A host with damaged data must write a request to remove its member. If the store does not
-    // answer, the status says so. The data is archived only after the write has succeeded.
+    // A host with damaged data asks to be removed from the cluster, by writing a request to the
+    // store. While the store does not answer, the host reports that it is blocked. The host
+    // archives its data only after the write has succeeded.
     let mut one = voter();
     tell(&mut one, 1, &[ended(Cause::Logged(Class::Disk))]);
     assert_eq!(one.step(seconds(2), Event::Silent), [Say(Role::Blocked, Heard)]);
@@ -347,9 +349,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // Above, the host could not cancel its join, so it restarted etcd to continue. That attempt
-    // must not count as a failed join. To check this, let the join time out again. The delay before
-    // the next join must be 5 s, as after a single failure.
+    // Above, the host could not cancel its attempt to join. So it started etcd again and resumed
+    // that attempt. This restart must not count as a failure. To check that, let the attempt time
+    // out again. The host must then wait 5 s, as after a single failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

@@ -26,7 +26,7 @@ pub fn cluster() -> String {
     format!("{PREFIX}cluster")
 }
 
-/// The key of the desired number of voters.
+/// The store key that holds the desired number of voters.
 pub fn size() -> String {
     format!("{PREFIX}size")
 }
@@ -46,12 +46,13 @@ pub fn decision() -> String {
     format!("{PREFIX}decision")
 }
 
-/// The prefix of all finished changes.
+/// The key prefix under which the store keeps the history of membership changes.
 pub fn histories() -> String {
     format!("{PREFIX}history/")
 }
 
-/// The key of a finished change. The number is padded, so that the keys sort by age.
+/// The store key for one entry in the history of membership changes. `seq` is padded with zeros, so
+/// that the keys sort by age.
 pub fn history(seq: i64) -> String {
     format!("{PREFIX}history/{seq:020}")
 }
@@ -61,17 +62,17 @@ pub fn endpoints() -> String {
     format!("{PREFIX}endpoints")
 }
 
-/// The prefix of the records of all join tokens.
+/// The key prefix under which the store keeps a record for each join token.
 pub fn tokens() -> String {
     format!("{PREFIX}token/")
 }
 
-/// The key of the record of a join token.
+/// The store key for the join token with this ID.
 pub fn token(id: &str) -> String {
     format!("{}{}", tokens(), encode_segment(id))
 }
 
-/// The prefix of the records that hold the members' public keys.
+/// The key prefix under which the store keeps a hash of each member's public key.
 pub fn members() -> String {
     format!("{PREFIX}member/")
 }
@@ -86,12 +87,14 @@ pub fn revocations() -> String {
     format!("{PREFIX}revoked/")
 }
 
-/// The store key of a revoked certificate. `key` is the SHA-256 of the certificate's public key.
+/// Where the store records that a certificate was revoked. The parameter `key` is the SHA-256 of
+/// the certificate's public key.
 pub fn revoked(key: &str) -> String {
     format!("{}{key}", revocations())
 }
 
-/// The kinds of key that each host can have, such as `host/h1` and `away/h1`.
+/// The kinds of record that the store can hold for each host. Their keys have the form `KIND/HOST`,
+/// as in `away/h1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PerHost {
     /// A running agent's claim to its name.
@@ -135,7 +138,7 @@ impl PerHost {
         format!("{PREFIX}{}/", self.word())
     }
 
-    /// The key of one host.
+    /// The store key for this kind of record about `host`.
     pub fn of(self, host: &str) -> String {
         format!("{PREFIX}{}/{}", self.word(), encode_segment(host))
     }
@@ -166,7 +169,7 @@ pub struct ClusterRecord {
     pub uuid: String,
     /// etcd's `--initial-cluster-token`, random for each cluster.
     pub token: String,
-    /// Seconds since 1970, for display only.
+    /// When the cluster was created, in seconds since 1970; for display only.
     pub created: u64,
     /// How many times the cluster was recovered from a lost quorum.
     pub epoch: u64,
@@ -191,7 +194,7 @@ pub struct SizeRecord {
     pub allow_even: bool,
     /// The host on which a person changed the size.
     pub by: String,
-    /// Seconds since 1970, for display only.
+    /// When the size was set, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -217,7 +220,7 @@ pub struct HostRecord {
     pub place: String,
     /// The process ID of the agent.
     pub pid: u32,
-    /// Seconds since 1970, for display only.
+    /// When the agent started, in seconds since 1970.
     pub started: u64,
     /// The client URLs of the host's etcd, even if that etcd is not running.
     pub client: Vec<String>,
@@ -256,7 +259,7 @@ pub struct VolunteerRecord {
     pub client: Vec<String>,
     /// When the host first made its offer, in seconds since 1970; used only to sort spares.
     pub since: u64,
-    /// How many seconds the host wants the controller to wait before nominating it.
+    /// How many seconds the controller should wait before it adds this host as a member.
     #[serde(default)]
     pub not_before: u64,
     /// The version of the host's etcd program.
@@ -268,9 +271,9 @@ pub struct VolunteerRecord {
 pub struct ControllerRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The host whose etcd leads.
+    /// The host that runs the controller and the etcd leader.
     pub host: String,
-    /// The instance ID of the controller's agent.
+    /// The instance ID of the state directory on that host.
     pub instance: String,
     /// The etcd member ID of the leader.
     #[serde(with = "hex")]
@@ -303,8 +306,8 @@ impl ChangeKind {
     }
 }
 
-/// The record under the key `change`: the ticket of a membership change. At most one ticket exists,
-/// so changes happen one at a time.
+/// The membership change that is in progress, also called the ticket. The store holds at most one
+/// such record, under the key `change`. So changes happen one at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeRecord {
     /// The format version ([`VERSION`]).
@@ -320,9 +323,9 @@ pub struct ChangeRecord {
     pub member: u64,
     /// The peer URLs of an added host.
     pub peer: Vec<String>,
-    /// The host of the controller.
+    /// The host that was the controller when this change began.
     pub by: String,
-    /// Seconds since 1970, for display only.
+    /// When the change began, in seconds since 1970; for display only.
     pub started: u64,
     /// The reason, as text. The controller compares this text with fixed strings to recognise the
     /// removal of a host that failed to join.
@@ -332,7 +335,7 @@ pub struct ChangeRecord {
     pub deadline: u64,
 }
 
-/// How many seconds a change may take.
+/// How many seconds a membership change may take before the controller cancels it.
 pub fn change_deadline() -> u64 {
     15
 }
@@ -340,7 +343,7 @@ pub fn change_deadline() -> u64 {
 /// The record under the key `nominate/H`: it tells host H to start etcd as a new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NominateRecord {
-    /// The format version ([`VERSION`]).
+    /// The format version of this record ([`VERSION`]).
     pub v: u32,
     /// The sequence number of the change that added the member.
     pub seq: i64,
@@ -353,8 +356,8 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
-    /// Whether every member has a member certificate. If so, the new member's etcd accepts only
-    /// peers that present such a certificate.
+    /// Whether the new member's etcd rejects peers unless their certificate marks them as members.
+    /// This is set only if all members have such a certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }
@@ -379,7 +382,7 @@ pub struct MemberRecord {
 pub struct IssuedRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The SHA-256 of each public key.
+    /// The public keys of the host's certificates, as SHA-256 hashes.
     pub keys: BTreeSet<String>,
 }
 
@@ -390,7 +393,7 @@ pub struct RevokedRecord {
     pub v: u32,
     /// The host that had the certificate.
     pub host: String,
-    /// Seconds since 1970, for display only.
+    /// When the certificate was revoked, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -406,7 +409,7 @@ pub struct SiteRecord {
     pub decommissioned: bool,
 }
 
-/// The reason in a [`LeaveRecord`] if the host cannot use its etcd data.
+/// The value of [`LeaveRecord::reason`] for a host whose etcd data is lost or unusable.
 pub const DISK_LOST: &str = "disk-lost";
 
 /// The record under the key `leave/H`: a request to remove the member of host H.
@@ -419,7 +422,9 @@ pub struct LeaveRecord {
     /// The member that has to leave.
     #[serde(with = "hex")]
     pub member: u64,
-    /// `leave` or `disk-lost`.
+    /// Why the member has to leave. A host writes `leave` if it leaves on purpose, `failed` if it
+    /// failed to join, or [`DISK_LOST`]. For an operator's request, the text is
+    /// `requested on HOST`.
     pub reason: String,
     /// How many seconds the request is valid, counted from when the controller first sees it. If
     /// `None`, the request is valid until the member has left.
@@ -443,11 +448,12 @@ pub struct AwayRecord {
 pub struct EndpointsRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The epoch of the list, as in [`ClusterRecord::epoch`].
+    /// How many times the cluster had been recovered when this record was written (see
+    /// [`ClusterRecord::epoch`]).
     pub epoch: u64,
-    /// The number of the list. Later lists have higher numbers.
+    /// A sequence number that increases each time this record is updated.
     pub seq: u64,
-    /// The voters, by host.
+    /// One entry for each voter, sorted by host name.
     pub list: Vec<Endpoint>,
 }
 
@@ -468,7 +474,7 @@ pub struct Endpoint {
 pub struct QuarantineRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// How many seconds the host has to wait.
+    /// How many seconds the host has to wait before it may try to join again.
     pub seconds: u64,
     /// How many times in a row the host failed to join.
     pub fails: u32,
@@ -481,11 +487,11 @@ pub struct QuarantineRecord {
 pub struct OrderRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// `leave` or `restart`.
+    /// What the agent has to do: `leave` or `restart`.
     pub what: String,
     /// The host on which a person ran the command.
     pub by: String,
-    /// Seconds since 1970, for display only.
+    /// When the command was given, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -494,9 +500,9 @@ pub struct OrderRecord {
 pub struct HistoryRecord {
     /// The ticket.
     pub change: ChangeRecord,
-    /// `done`, or why the change was not made.
+    /// How the membership change ended: `done` if it was made, or `called off` if it was cancelled.
     pub outcome: String,
-    /// Seconds since 1970, for display only.
+    /// When the membership change ended, in seconds since 1970; for display only.
     pub ended: u64,
 }
 

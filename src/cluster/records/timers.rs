@@ -23,7 +23,7 @@ const FEWEST: u32 = 5;
 /// The shortest allowed heartbeat interval. With a shorter interval, normal delays on a busy
 /// machine would cause needless elections.
 const SHORTEST: u32 = 5;
-/// The longest election timeout; etcd rejects more.
+/// The longest election timeout that etcd accepts, in milliseconds.
 const LONGEST: u32 = 50_000;
 
 impl Default for Timers {

@@ -55,17 +55,18 @@ pub struct Cluster {
     pub up: usize,
     /// More than half of the voters follow one leader.
     pub quorum: bool,
-    /// The failure tolerance; `None` without a quorum.
+    /// How many more voters can fail before the quorum is lost; `None` if there is no quorum.
     pub tolerance: Option<usize>,
     /// The host whose etcd leads.
     pub leader: Option<String>,
-    /// The host of the controller.
+    /// The host whose agent is the controller, and therefore decides on membership changes.
     pub decides: Option<String>,
     /// The current membership change.
     pub pending: Option<ChangeRecord>,
-    /// Every host and member: voters, learners, then the others.
+    /// One entry for each host that has an agent or an etcd member. Voters come first, then
+    /// learners, then hosts with other roles.
     pub hosts: Vec<HostReport>,
-    /// A note for people.
+    /// A warning for the operator about the whole cluster, for example that no member answers.
     pub note: Option<String>,
     /// Whether reading the store succeeded. After a failure, the report lists only the etcd
     /// members.
@@ -75,7 +76,7 @@ pub struct Cluster {
     pub protected: Option<String>,
 }
 
-/// One host of a report.
+/// The part of the status report that describes one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostReport {
     /// The host name; empty for a member whose host is unknown.
@@ -86,11 +87,11 @@ pub struct HostReport {
     pub agent: Option<AgentReport>,
     /// The host's etcd; `None` if the host is not a member.
     pub member: Option<MemberReport>,
-    /// Why the host keeps its present role.
+    /// Remarks that explain the host's role, for example why it is not a voter yet.
     pub why: Vec<String>,
 }
 
-/// The agent of a host.
+/// The part of the status report that describes the agent on one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentReport {
     /// The agent's version.

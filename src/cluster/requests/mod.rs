@@ -23,11 +23,11 @@ use crate::ident::counted;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// The status of all hosts and members, and the current membership change.
+    /// Report the status of every host and member, and any membership change in progress.
     Status,
     /// The controller's latest explanation of its decisions.
     Explain,
-    /// A new join token.
+    /// Create a join token.
     Token {
         /// How many seconds the token is valid.
         seconds: u64,
@@ -41,18 +41,19 @@ pub enum Request {
         seconds: u64,
         /// How many hosts may use the token.
         uses: u16,
-        /// DNS names and IP addresses that the hosts with this token may share. For example, hosts
-        /// behind NAT can all have the same public address in their certificates.
+        /// DNS names and IP addresses that a joining host may request even if another host already
+        /// uses them. For example, hosts behind NAT all need the same public address in their
+        /// certificates.
         shared: Vec<String>,
     },
-    /// A new token for a machine that deploys without an agent.
+    /// Create a token for a deployer: a machine that runs no agent but may deploy to the cluster.
     DeployerToken {
         /// How many seconds the token is valid.
         seconds: u64,
         /// How many machines may use the token.
         uses: u16,
     },
-    /// Show or change the desired size.
+    /// Show or change the desired number of voters.
     Size {
         /// The new size; `None` only shows the current one.
         n: Option<u16>,
@@ -92,7 +93,7 @@ pub enum Request {
         /// The host name.
         host: String,
     },
-    /// The finished membership changes.
+    /// List the finished membership changes.
     History,
     /// Recover the cluster on this host, and restart the agent.
     Recover {
@@ -137,7 +138,7 @@ pub enum Answer {
     Explain(Box<Explanation>),
     /// A token.
     Token(NewToken),
-    /// The answer to a membership change.
+    /// The plan in answer to a request that changes the membership, such as [`Request::Leave`].
     Planned(Box<Planned>),
     /// The stored history, the oldest change first.
     History(Vec<HistoryRecord>),
@@ -161,7 +162,7 @@ pub enum Answer {
 /// agent can request them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreAccess {
-    /// The name of the host whose agent answers.
+    /// The name of the host whose agent provided these URLs and credentials.
     pub host: String,
     /// The client URLs of members.
     pub urls: Vec<String>,
@@ -169,8 +170,8 @@ pub struct StoreAccess {
     pub cluster: Option<u64>,
     /// Whether quorate agents run the etcd members; `false` for an external etcd cluster.
     pub ours: bool,
-    /// A pair `(url, name)`. The server at `url` must present a certificate for `name`, instead of
-    /// a certificate for the host part of `url`.
+    /// Overrides the name that TLS verifies for one URL, as `(url, name)`. The server at `url` must
+    /// present a certificate for `name` instead of for the host in the URL.
     pub alias: Option<(String, String)>,
     /// The trusted CA in PEM form.
     pub authority: Option<String>,
@@ -183,9 +184,9 @@ pub struct StoreAccess {
 /// The answer to a request for a membership change. After a dry run, it describes only the plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
-    /// The desired size, if the request concerned the size.
+    /// The desired number of voters. Set only in the answer to [`Request::Size`].
     pub wanted: Option<u16>,
-    /// The desired size before the request.
+    /// The previous value of the desired number of voters.
     pub wanted_before: Option<u16>,
     /// The host that the request is about.
     pub host: Option<String>,
@@ -225,7 +226,8 @@ impl Planned {
             )
         });
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
-        // Text from other hosts must not control this terminal or forge a line.
+        // Some of the text comes from other hosts. Replace control characters, so that such text
+        // cannot send escape sequences to the terminal or insert a line break.
         lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}") + "\n").collect()
     }
 }

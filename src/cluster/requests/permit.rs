@@ -16,16 +16,16 @@ use crate::ident::counted;
 pub struct RequestContext {
     /// The cluster state on which the controller based its last decision.
     pub seen: DecisionInput,
-    /// The records of the cluster.
+    /// The cluster's records, as read from the store for this request.
     pub records: Records,
 }
 
-/// The effects of an operator's request that has passed the checks.
+/// Describes an operator's request that is allowed: which member it affects, and what will change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permitted {
     /// The host's member ID, if the host is a member.
     pub member: Option<u64>,
-    /// The resulting changes.
+    /// The membership changes that the request will cause.
     pub plan: Plan,
     /// Remarks for the operator to read before the change.
     pub notes: Vec<String>,
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn killed_voter_is_not_described_as_running() {
-        // After h3 has failed, its key remains in the store for some seconds.
+        // After h3 has failed, the store still lists its agent as running for some seconds.
         let note = |states| {
             let removal = judge(&seen(states), "h1 h2 h3", |known| remove(known, "h3", true));
             removal.unwrap().notes.pop().unwrap()

@@ -11,7 +11,7 @@ use crate::ident::counted;
 /// The next step of a rolling restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NextRestart {
-    /// Restart this host's agent.
+    /// Restart the agent on the named host.
     Restart(String),
     /// Wait, for this reason.
     Wait(String),
@@ -46,7 +46,8 @@ pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Selects the next step. `calm` is true if the cluster has been healthy for long enough.
+/// Selects the next step of a rolling restart. `calm` is true if the cluster has been healthy for
+/// long enough.
 pub fn next(
     report: &Report,
     before: &BTreeMap<String, u64>,
@@ -69,8 +70,8 @@ pub fn next(
             Err(why) => NextRestart::Wait(why),
         };
     };
-    // Restart an unhealthy host at once. Its etcd is already down or without a leader,
-    // and waiting would not help.
+    // If the next host is unhealthy, restart it at once. Its etcd is already down or without a
+    // leader, and waiting would not help.
     if !up(first) && first.agent.is_some() {
         return NextRestart::Restart(first.host.clone());
     }

@@ -252,7 +252,8 @@ async fn answering(agent: &Context, serving: &Serving, members: &[&Member]) -> u
     probes.iter().flatten().filter(ours).count()
 }
 
-/// Records in the store that this absence is planned.
+/// Tells the cluster that this host is stopping on purpose, by writing an [`AwayRecord`] to the
+/// store. Returns whether the store answered.
 async fn note_absence(agent: &Context) -> bool {
     let usual = AwayRecord {
         v: keys::VERSION,

@@ -1,5 +1,5 @@
-//! Carries out the decisions of the pure modules of [`crate::cluster`]. This module owns the state
-//! directory, the etcd process and the tasks that keep this host in the cluster.
+//! Does the I/O for [`crate::cluster`], whose other modules only make decisions. This module owns
+//! the state directory, the etcd process and the tasks that keep this host in the cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -72,19 +72,19 @@ pub struct ClusterSettings {
     pub client_urls: Vec<String>,
     /// `--server-urls`: where etcd serves peers; the default is loopback.
     pub server_urls: Vec<String>,
-    /// `--advertise-client-urls`: where other hosts reach this host's etcd as clients. The default
-    /// is the value of `--client-urls`.
+    /// `--advertise-client-urls`: the URLs that clients on other hosts use to reach this host's
+    /// etcd. The default is the value of `--client-urls`.
     pub advertise_client_urls: Vec<String>,
     /// `--advertise-server-urls`: where other members reach this host's etcd. The default is the
     /// value of `--server-urls`.
     pub advertise_server_urls: Vec<String>,
-    /// `--ideal-cluster-size`; the default is [`IDEAL_SIZE`]. Only the host that creates the
-    /// cluster writes this value to the store.
+    /// `--ideal-cluster-size`: the desired number of voters; the default is [`IDEAL_SIZE`]. Only
+    /// the host that creates the cluster writes this value to the store.
     pub ideal_size: Option<u16>,
-    /// `--min-cluster-size`: the controller keeps at least this many voters; the default is 1. Only
-    /// the host that creates the cluster writes this value and `allow_even` to the store.
+    /// `--min-cluster-size`: the cluster never shrinks below this many voters; the default is 1.
+    /// Only the host that creates the cluster writes this value and `allow_even` to the store.
     pub min_size: Option<u16>,
-    /// `--allow-even`: an even number of voters is allowed as well.
+    /// `--allow-even`: the number of voters does not have to be odd.
     pub allow_even: bool,
     /// `--zone`: hosts in one zone can fail together, so voters are spread over zones.
     pub zone: Option<String>,
@@ -106,7 +106,7 @@ pub struct ClusterSettings {
     /// default is [`DEAD_AFTER`]. The controller also waits until the lease of the voter's agent
     /// has expired in the store. Only the value on the controller's host takes effect.
     pub dead_after: Option<Duration>,
-    /// Certificates, token and password.
+    /// The flags for TLS and authentication: certificate files, join token, etcd user and password.
     pub tls: TlsFlags,
 }
 
@@ -157,7 +157,8 @@ impl AgentOrder {
 /// A handle to this host's running cluster tasks. Dropping it without [`ClusterHandle::stop`] kills
 /// the etcd process.
 pub struct ClusterHandle {
-    /// The store. While the cluster forms, calls to the store wait for a limited time.
+    /// The cluster's store. On a new host, requests are delayed for up to a few seconds while
+    /// members are still joining.
     pub store: Arc<dyn Store>,
     /// The status of this host, and of the cluster as this host sees it.
     pub status: watch::Receiver<ClusterStatus>,
@@ -221,7 +222,7 @@ struct Context {
     /// Start time in seconds since 1970, for display.
     started: u64,
     addresses: Addresses,
-    /// URLs to listen on, with IP addresses only.
+    /// The URLs on which this host listens, with host names resolved to IP addresses.
     listen: Listen,
     /// The URL at which this agent reaches its own etcd.
     own_url: String,
@@ -262,12 +263,12 @@ struct LocalEtcd {
     child: Mutex<Option<etcd::process::Running>>,
 }
 
-/// Signals between the tasks.
+/// Channels through which the agent's cluster tasks notify each other.
 struct Signals {
     /// The agent has found its cluster, and has checked that the state directory belongs to that
     /// cluster.
     settled: watch::Sender<bool>,
-    /// The claim to this host's name.
+    /// This agent's reservation of its host name in the store; `None` while it has none.
     claim: watch::Sender<Option<writes::NameClaim>>,
     /// The agent has tried to claim its host name. Without a claim, the host cannot become a
     /// member.
@@ -279,13 +280,13 @@ struct Signals {
     serving: watch::Sender<Option<Serving>>,
     /// Signals that this host was removed: the other voters have a quorum and no longer list it.
     unlisted: Notify,
-    /// The cluster may have changed since its status was last updated.
+    /// Signals that the cluster may have changed, so the members must be probed again.
     news: Arc<Notify>,
     /// Signals that this host's details have changed, so its key `host/NAME` must be written again.
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,
-    /// When to update the status of the cluster next.
+    /// When the members will next be probed to update the cluster status.
     sight: watch::Sender<topology::status::NextLook>,
 }
 

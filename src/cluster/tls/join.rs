@@ -21,7 +21,7 @@ pub const AUTHORITY: &str = "/1/authority";
 const OFFSET: u16 = 2;
 /// The maximum number of names in one certificate. No real host has this many addresses.
 const NAMES: usize = 64;
-/// The length of a public key in bytes: an uncompressed point on P-256.
+/// The length of a public key in bytes. A key is encoded as an uncompressed point on P-256.
 pub const KEY: usize = 65;
 
 /// A certificate request, authenticated by a token or by the host's current certificate.

@@ -17,8 +17,8 @@ const IDENTITY: &str = ".host.quorate";
 /// a valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
-/// The suffix of the name that identifies a deployer in its certificate. A deployer is a person or
-/// program that may deploy.
+/// A deployer is a person or program that may deploy. Its certificate identifies it by a name with
+/// this suffix, as in `ann.deployer.quorate`.
 const DEPLOYER_IDENTITY: &str = ".deployer.quorate";
 /// The prefix that distinguishes a deployer's name from host names. No host name can have this
 /// prefix.
@@ -72,7 +72,7 @@ pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<S
     names
 }
 
-/// Finds out which host already uses `name`, a DNS name or an address. `others` lists the hosts to
+/// Finds out which host already uses the DNS name or address `name`. `others` lists the hosts to
 /// search, each with its advertised URLs. A host matches if it is called `name`, or if one of its
 /// URLs points to `name`. Returns `None` for local names such as `localhost`, which every host
 /// uses.

@@ -68,7 +68,7 @@ pub struct Files {
 /// certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trust {
-    /// The CAs that certificates of servers must come from.
+    /// The file with the CAs that this host trusts when it verifies a server.
     pub authority: PathBuf,
     /// The host's own certificate and private key, if any.
     pub own: Option<(PathBuf, PathBuf)>,
@@ -86,7 +86,7 @@ pub enum Plan {
         /// The files for connections between members.
         peer: Files,
     },
-    /// Files of a host that is only a client.
+    /// Certificate files that the operator provides for a host that never runs etcd.
     ClientFiles(Trust),
     /// The cluster's own CA.
     Authority,

@@ -1,5 +1,5 @@
-//! Messages for certificates, tokens and requests that are rejected. A message may be printed, so
-//! it must not contain a secret.
+//! The error messages for rejecting a certificate, a token or a request. A message may be printed,
+//! so it must not contain a secret.
 
 use std::path::PathBuf;
 
@@ -21,17 +21,17 @@ pub enum TlsError {
     /// Two flags contradict each other.
     #[error("{one} and {other} cannot be used together")]
     Excludes {
-        /// The first flag.
+        /// One of the two conflicting flags.
         one: &'static str,
-        /// The second flag.
+        /// The flag that conflicts with the flag in the field `one`.
         other: &'static str,
     },
     /// A URL has `http`, but another option needs TLS.
     #[error("{url} does not use TLS, although {asks} requires TLS; use https:// in all URLs")]
     Mixed {
-        /// The URL without TLS.
+        /// The offending `http://` URL.
         url: String,
-        /// The option that needs TLS.
+        /// The argument that makes TLS necessary: a TLS flag, or an `https://` URL.
         asks: String,
     },
     /// A file cannot be read, or its content is wrong.
@@ -41,7 +41,7 @@ pub enum TlsError {
         flag: &'static str,
         /// The file.
         file: PathBuf,
-        /// The problem and the next step.
+        /// What is wrong with the file, and how the user can fix it.
         why: String,
     },
     /// The key belongs to another certificate.
@@ -127,7 +127,7 @@ pub enum TlsError {
         cert: PathBuf,
         /// The names in the certificate.
         presented: String,
-        /// The missing name.
+        /// The name that this host advertises but its certificate lacks.
         name: String,
     },
     /// This host has no certificate.
@@ -159,7 +159,8 @@ pub enum TlsError {
     SeedOutOfTime {
         /// The seed.
         url: String,
-        /// `expired on …` or `is not valid until …`.
+        /// The part of the message that says why the certificate is invalid: `expired on …` or
+        /// `is not valid until …`.
         when: String,
     },
     /// The seed's certificate names another host.
@@ -193,7 +194,7 @@ pub enum TlsError {
         /// The seed.
         url: String,
     },
-    /// The seed requires a certificate from this host.
+    /// The seed requires this host to present a certificate.
     #[error(
         "{url} requires a certificate from this host; pass --token (see `quorate cluster token`), \
          or --cert-file and --key-file"

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// Takes ownership of the text.
+    /// Wraps `text`, so that it is hidden from debug output and overwritten when dropped.
     pub fn new(text: String) -> Self {
         Secret(Zeroizing::new(text))
     }

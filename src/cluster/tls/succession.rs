@@ -34,7 +34,7 @@ pub enum Stage {
 pub struct AuthorityRecord {
     /// The format version of the record.
     pub v: u32,
-    /// The stage of the replacement.
+    /// The stage that the CA replacement has reached.
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
@@ -44,7 +44,7 @@ pub struct AuthorityRecord {
     pub confirmed: String,
     /// The host on which an operator started the replacement.
     pub by: String,
-    /// Seconds since 1970, for display only.
+    /// When the CA replacement began, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -72,9 +72,9 @@ pub fn waiting(stage: Stage, new: &str, hosts: &BTreeMap<String, Option<Trust>>)
 /// The progress of a CA replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The stage; `None` if the CA was never replaced.
+    /// The stage that the CA replacement has reached; `None` if the CA was never replaced.
     pub stage: Option<Stage>,
-    /// The hosts that have not completed the stage yet.
+    /// The hosts that have not yet completed the current stage of the CA replacement.
     pub waiting: Vec<String>,
 }
 
@@ -82,11 +82,11 @@ pub struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
-    /// Only show the progress.
+    /// Report how far the CA replacement has got, and change nothing.
     Show,
     /// Start a replacement, or resume an unfinished one.
     Begin,
-    /// Continue with this stage.
+    /// Advance the CA replacement to the given stage.
     Go(Stage),
 }
 

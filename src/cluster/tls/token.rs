@@ -10,9 +10,9 @@ use super::{Secret, TlsError, names};
 use crate::cluster::time::date_to_minute;
 use crate::ident::shown;
 
-/// The format version of the record.
+/// The format version of a [`TokenRecord`].
 const VERSION: u32 = 1;
-/// The numbers of hex digits in the ID, the secret and the CA's hash.
+/// The length in hex digits of each part of a token: the ID, the secret and the CA's hash.
 const LENGTHS: [usize; 3] = [12, 32, 64];
 
 /// A join token: its ID, the secret, and the CA to trust.
@@ -207,11 +207,11 @@ pub enum JoinRefusal {
         shown(name)
     )]
     OfOther {
-        /// The name or address.
+        /// The DNS name or address that was requested for the certificate.
         name: String,
-        /// The host that owns the name.
+        /// The host that already uses the requested DNS name or address.
         owner: String,
-        /// The host that requested the name.
+        /// The host whose certificate request was rejected.
         host: String,
     },
     /// Another host has a certificate for the same key.
@@ -356,7 +356,8 @@ mod tests {
         assert_eq!(host, Judged::Refuse(JoinRefusal::OtherUse { deployer: true }));
         let deployer = judge(Some(&record), &token.secret, ("deployer:ann", "k"), now);
         assert!(matches!(deployer, Judged::Admit(_)), "{deployer:?}");
-        // An older agent that ignores the `deployer` field treats the token as unknown.
+        // An older agent ignores the field `deployer`, and hashes the secret as for a join token.
+        // That hash does not match the record, so the agent treats the token as unknown.
         let unaware = TokenRecord { deployer: false, ..record };
         let host = judge(Some(&unaware), &token.secret, ("h2", "k"), now);
         assert_eq!(host, Judged::Refuse(JoinRefusal::Unknown));

@@ -44,8 +44,8 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// The niceness of `etcd --version` when the agent is in no hurry. 19 is the lowest priority. This
 /// keeps the version checks from slowing down other work when many agents start on one machine.
 const LAST: i32 = 19;
-/// The time limit for running `etcd --version` with the niceness [`LAST`]. On a busy machine, such
-/// a process can starve. So after this time, the command is repeated at normal priority.
+/// How long `etcd --version` may run at the lowest CPU priority. On a busy machine, such a process
+/// can starve. So after this time, the command is repeated at normal priority.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How long an orphaned etcd may take to exit after SIGTERM.
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
@@ -62,7 +62,8 @@ pub fn exec_child(args: Vec<OsString>) -> io::Error {
             "usage: etcd-child PARENT PROGRAM ARGS",
         );
     };
-    // Ask for SIGTERM, because on this signal etcd transfers the leadership before it exits.
+    // Have the kernel send SIGTERM to this process when the agent exits. Unlike SIGKILL, SIGTERM
+    // lets etcd hand over the leadership before it stops.
     if let Err(error) = nix::sys::prctl::set_pdeathsig(Signal::SIGTERM) {
         return error.into();
     }
@@ -218,7 +219,7 @@ pub(crate) struct Exit {
 }
 
 impl Exit {
-    /// The cause, as far as the last log lines show it.
+    /// Why the process exited: a signal, an error from its last log lines, or an unknown cause.
     pub(crate) fn cause(&self) -> Cause {
         match self.line.as_ref().and_then(|line| line.class) {
             _ if self.by_signal => Cause::Signal,
@@ -236,7 +237,7 @@ impl Exit {
     }
 }
 
-/// A child that is supervised by a task of its own.
+/// A handle to a child process. A separate async task supervises the process.
 #[derive(Clone, Debug)]
 pub(crate) struct Running {
     orders: mpsc::Sender<Signal>,
@@ -246,8 +247,9 @@ pub(crate) struct Running {
 impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
-        // If the channel is full, the same signal is already queued. If the channel is closed, the
-        // child has ended.
+        // Both errors are harmless. The channel has room for more signals than the agent sends, so
+        // only a repeated signal could find it full. A closed channel means that the child has
+        // exited.
         self.orders.try_send(signal).ok();
     }
 

@@ -94,7 +94,7 @@ fn make_room(folder: &Path, missing: u64, least: usize) -> Vec<String> {
     gone
 }
 
-/// The names of all files, with their sizes.
+/// The name and size of each file in `folder`.
 fn sizes(folder: &Path) -> Vec<(String, u64)> {
     let size = |name: &String| fs::metadata(folder.join(name)).map_or(0, |found| found.len());
     names_in(folder).into_iter().map(|name| (name.clone(), size(&name))).collect()

@@ -34,7 +34,7 @@ pub type Grants = BTreeMap<String, BTreeSet<Slot>>;
 pub struct AuthView {
     /// Authentication is enabled.
     pub on: bool,
-    /// The record about authentication in the store.
+    /// The authentication settings, as read from the store.
     pub record: Option<AuthRecord>,
     /// The etcd users. Empty if this host may not list them.
     pub users: Vec<String>,
@@ -158,7 +158,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Grants rights again to a host that was decommissioned.
+    /// Creates the etcd user of a decommissioned host again, if authentication is enabled.
     pub async fn auth_readmit(&self, host: &str) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         match record(&agent).await? {
@@ -178,7 +178,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Whether this host may change the rights of hosts.
+    /// Whether this host may manage etcd's users and their permissions. That requires the CA's key.
     pub fn may_grant(&self) -> bool {
         self.agent.upgrade().is_some_and(|agent| obstacle(&agent).is_none())
     }
@@ -282,7 +282,8 @@ async fn asks(agent: &Context) -> Result<bool, String> {
     Err(last)
 }
 
-/// The names of deployers with a certificate that was not revoked.
+/// Lists the deployers (machines that deploy without an agent) that still have an unrevoked
+/// certificate.
 async fn deployers(agent: &Context) -> Result<Vec<String>, String> {
     let prefixes = [PerHost::Issued.all(), keys::revocations()];
     let found = agent.store.read_many(&prefixes).await.map_err(|why| why.to_string())?.0;
@@ -297,7 +298,7 @@ async fn deployers(agent: &Context) -> Result<Vec<String>, String> {
     Ok(issued.iter().filter_map(name).collect())
 }
 
-/// Sets the rights of the role that all hosts share.
+/// Creates the etcd role that every host has, and sets the permissions of that role.
 async fn share(client: &mut Client) -> Result<(), String> {
     done(client.role_add(SHARED).await)?;
     set(client, SHARED, &users::shared()).await

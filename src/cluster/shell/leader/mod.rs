@@ -34,7 +34,8 @@ mod space;
 /// How often to check the cluster when nothing changes. The controller has to poll, because a
 /// member that fails sends no event.
 const CALM: Duration = Duration::from_secs(1);
-/// The shortest pause before the next check while a learner gets ready.
+/// The minimum pause before the controller checks the cluster again. The pause applies while a
+/// learner is starting, and after a membership change with an unknown result.
 const FORMING: Duration = Duration::from_millis(15);
 /// While a learner is catching up, the controller waits this long before it reacts to a store
 /// event. Every new host causes several events, and a single check then handles them all. The delay
@@ -53,7 +54,7 @@ const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished membership changes the history keeps.
 const HISTORY: usize = 200;
 
-/// The result of one check.
+/// What the controller found or did when it checked the cluster.
 enum LookOutcome {
     /// Another member leads.
     Follower,
@@ -65,7 +66,7 @@ enum LookOutcome {
     Acted,
 }
 
-/// One check of the cluster, with the data that it uses.
+/// The data that the controller works with while it checks the cluster once.
 struct ClusterLook<'a> {
     agent: &'a Context,
     store: &'a EtcdStore,

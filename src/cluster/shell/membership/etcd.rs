@@ -146,8 +146,9 @@ pub(crate) fn use_own(agent: &Context) {
     }
 }
 
-/// Stores the member's IDs once the local etcd serves clients. The first member of a cluster also
-/// writes the cluster's records.
+/// Saves the cluster ID and the member ID in the state directory. Called when the local etcd has
+/// begun to serve clients. A host that creates a cluster also writes the cluster's records to the
+/// store.
 pub(crate) async fn accept(
     agent: &Context,
     mode: Mode,
@@ -203,7 +204,8 @@ async fn record_cluster(agent: &Context) {
         at: now_seconds(),
     };
     let txn = writes::found(&cluster, &size);
-    // Only errors need a retry. If the transaction's condition fails, the records already exist.
+    // The transaction does nothing if the records already exist, and that counts as success. So
+    // retry only if the store returns an error.
     while let Err(error) = agent.store.txn(txn.clone()).await {
         tracing::warn!(%error, "cannot initialize the store of the new cluster, retrying");
         tokio::time::sleep(super::steps::AGAIN).await;

@@ -32,7 +32,7 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// This host's [`NameClaim`] at the time of its offer to run etcd.
+    /// Set when this host has offered to run etcd: the [`NameClaim`] that the host held then.
     claim: Option<NameClaim>,
 }
 
@@ -48,7 +48,7 @@ impl EventWithWords {
     }
 }
 
-/// Reports the progress of the current command.
+/// Lets a running [`Command`] report to the state machine why it has not finished yet.
 #[derive(Clone)]
 pub(super) struct Tell(mpsc::UnboundedSender<EventWithWords>);
 
@@ -99,12 +99,14 @@ pub(super) async fn run(agent: &Arc<Context>, first: Start) {
     }
 }
 
-/// The state machine, and the futures that run for it.
+/// Drives the [`Membership`] state machine. Holds the futures that carry out its commands and
+/// produce its events.
 struct MembershipRunner<'a> {
     agent: &'a Arc<Context>,
     machine: Membership,
     clock: Instant,
-    /// Queued events. The state machine processes them before the runner waits for anything else.
+    /// Events that wait to be passed to the state machine. The runner passes them all before it
+    /// waits for anything else.
     happened: VecDeque<EventWithWords>,
     tell: Tell,
     events: mpsc::UnboundedReceiver<EventWithWords>,
@@ -112,7 +114,8 @@ struct MembershipRunner<'a> {
     work: Option<(Command, BoxFuture<'a, EventWithWords>)>,
     /// Completes when the etcd process exits.
     child: Option<BoxFuture<'a, Exit>>,
-    /// The next probe of this host's etcd, and the timing of the probes.
+    /// Completes with the result of the next status request to the local etcd. The field `pace`
+    /// determines how often such a request is sent.
     look: Option<BoxFuture<'a, Option<MemberStatus>>>,
     pace: Option<ProbeTiming>,
     /// The last answer of this host's etcd to a probe.

@@ -79,7 +79,8 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
     }
 }
 
-/// Completes only if all seeds are unreachable, and returns the reasons.
+/// Tries a TCP connection to each seed. If all attempts fail, returns the reasons. If any seed is
+/// reachable, this function never returns.
 async fn unreachable(agent: &Context) -> String {
     tokio::time::sleep(AGAIN).await;
     match unreachable::reasons(&known(agent)).await {
@@ -165,8 +166,9 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
                 fault::point("volunteered");
                 return held;
             }
-            // Retry. The write fails if this host has lost its name in the store. Another task then
-            // registers the name again.
+            // The offer was not written, so retry. One possible cause is that this host's
+            // reservation of its name has expired in the store. Another task then reserves the name
+            // again.
             _ => tokio::time::sleep(AGAIN).await,
         }
     }
@@ -232,8 +234,8 @@ pub(crate) fn abandon(agent: &Context, reason: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives up the certificate and the rights of a member. From now on, this host connects as an
-/// ordinary client.
+/// Makes this host stop using its member certificate and the CA's key. From now on, this host
+/// connects as an ordinary client.
 pub(crate) fn resign(agent: &Context) {
     agent.tls.resign();
     // Reconnect, since a connection keeps the certificate that it was opened with.

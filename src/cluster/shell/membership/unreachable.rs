@@ -9,7 +9,8 @@ use tokio::time::timeout;
 
 use crate::cluster::address::Url;
 
-/// How long a connection may take. If the first packet is lost, it is sent again after a second.
+/// The time limit for establishing a TCP connection. The limit allows for one lost SYN packet,
+/// which the kernel resends after a second.
 const CONNECT: Duration = Duration::from_secs(2);
 
 /// The result of a connection attempt.
@@ -23,7 +24,7 @@ enum ProbeResult {
     Refused,
     /// There was no answer.
     Silent,
-    /// The system could not start the attempt.
+    /// `connect` failed with some other error.
     Failed(ErrorKind),
 }
 

@@ -26,7 +26,8 @@ const ASK: Duration = Duration::from_secs(3);
 /// The file in the state directory to which an agent writes the result of its recovery.
 const OUTCOME: &str = "recovery.json";
 
-/// Recovers a state directory that no agent uses. This function starts its own async runtime.
+/// Recovers the cluster while this host's agent is stopped. `path` is the agent's state directory.
+/// This function starts its own async runtime.
 ///
 /// # Errors
 /// The same as for [`run`].
@@ -205,7 +206,8 @@ async fn create_again(
     let probe = forced.leads().await?;
     let (_, members) =
         forced.rpc.members(&forced.url).await.ok_or("etcd has not listed its members")?;
-    // Remove any other member that remains: some versions of etcd keep a learner.
+    // `--force-new-cluster` should have removed all other members, but some versions of etcd keep a
+    // learner. So remove any that remain.
     for other in members.iter().filter(|one| one.id != probe.member) {
         forced.rpc.remove(&forced.url, other.id).await?;
     }

@@ -44,7 +44,7 @@ pub(super) async fn run(
 /// The message that tells the operator what to do on the other hosts.
 pub(super) const REJOIN: &str = "on other hosts of the old cluster, run `quorate cluster rejoin`";
 
-/// Replaces [`REJOIN`] if the other hosts need new certificates.
+/// The message that is shown instead of [`REJOIN`] if the other hosts need new certificates.
 const RESET: &str = "on other hosts of the old cluster, run `quorate state reset` and start them \
                      with a new join token";
 
@@ -52,7 +52,7 @@ const RESET: &str = "on other hosts of the old cluster, run `quorate state reset
 struct Created {
     /// The UUID of the new cluster.
     uuid: String,
-    /// The UUID of the cluster that wrote the database.
+    /// The UUID of the old cluster, from which the data came.
     former: String,
 }
 
@@ -180,7 +180,8 @@ async fn unpack(
     Err(Failure::Failed(format!("{} cannot restore the snapshot: {last}", program.display())))
 }
 
-/// Finds the restore program beside etcd, or else on the search path.
+/// Finds `etcdutl` or `etcdctl`, which can restore a snapshot. Searches the directory of the etcd
+/// program first, and then `PATH`.
 fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let beside = etcd.path.parent().map(Path::to_path_buf);

@@ -59,10 +59,10 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // The transaction applies only while the target agent is running. Suppose that it delivers
-        // the command, but the response is lost. The target agent obeys and exits. The store client
-        // then repeats the transaction, which no longer applies. So treat a repeated transaction as
-        // a success.
+        // The transaction's condition holds only while the target agent is running. Suppose that
+        // the command is written, but the response is lost. The target agent obeys and exits. The
+        // store client then repeats the transaction, and now the condition fails. So treat a
+        // repeated transaction as a success.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

@@ -30,8 +30,9 @@ const AT_ONCE: usize = 4;
 /// The time limit for a read from the store. The limit is short, since a status report must also
 /// work without a quorum.
 const READ: Duration = Duration::from_secs(2);
-/// How many times to read the controller's explanation, and the pause between reads. After an
-/// election, the new controller needs a moment to write its explanation.
+/// How many times to look in the store for the controller's latest view of the cluster, with
+/// [`PAUSE`] between attempts. After an election, the new controller needs a moment to write that
+/// view.
 const LOOKS: usize = 12;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -81,7 +82,8 @@ impl Operator {
     }
 }
 
-/// The answer to a request. `Err` holds the answer if the request ended early.
+/// The result of handling a request. Both variants hold the answer to send; `Err` lets a handler
+/// return early with `?`.
 type Served = Result<Answer, Answer>;
 
 async fn serve(agent: &Context, request: &Request) -> Served {
@@ -166,8 +168,9 @@ async fn status(agent: &Context) -> Report {
     })
 }
 
-/// `quorate cluster explain`: the last explanation of a controller. Only the controller knows how
-/// long a voter has been unreachable, so this host cannot build the explanation itself.
+/// `quorate cluster explain`: returns the reasons that the controller last gave for its decisions.
+/// This host cannot work them out, because only the controller knows how long a voter has been
+/// unreachable.
 async fn explain(agent: &Context) -> Served {
     let Some(records) = records(agent).await else {
         return Err(Answer::Refused(format!("cannot explain the membership: {}", silence(agent))));
@@ -182,7 +185,7 @@ async fn explain(agent: &Context) -> Served {
     Ok(Answer::Explain(Box::new(explanation)))
 }
 
-/// `quorate cluster token`
+/// `quorate cluster token`: creates a token for joining or for deploying.
 async fn token(
     agent: &Context,
     (seconds, uses): (u64, u16),

@@ -12,8 +12,8 @@ use crate::cluster::topology::records::Versioned;
 use crate::ident::counted;
 use crate::store::Store;
 
-/// Shows the planned changes for the desired size `n` (default: the current desired size). Stores
-/// `n` unless `dry` is set.
+/// Sets the desired number of voters to `n`, and returns the membership changes that will follow.
+/// If `n` is `None` or `dry` is set, only returns the plan.
 pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served {
     let known = context(agent).await?;
     let unwritten = "the desired size is not known yet: the cluster is still starting; try again";
@@ -59,9 +59,9 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
     }
 }
 
-/// Whether the store contains exactly this record. Suppose a write succeeds but its response is
-/// lost. The retry then fails, because the key's revision has changed. This check detects that
-/// case.
+/// Whether the key `size` in the store already holds `record`. Suppose a write succeeds but its
+/// response is lost. The retry then fails, because the key's revision has changed. This check
+/// detects that case.
 async fn is_written(agent: &Context, record: &SizeRecord) -> bool {
     let now = agent.store.range(&keys::size()).await.ok();
     let entry = now.and_then(|now| now.entries.into_iter().find(|one| one.key == keys::size()));

@@ -39,7 +39,7 @@ pub(crate) struct Contacted {
     pub(crate) answer: Contact,
     pub(crate) stranger: Option<(String, u64)>,
     pub(crate) ours: Option<u64>,
-    /// At least one host that answered knows a leader.
+    /// Whether any of the contacted hosts reported that the cluster has a leader.
     pub(crate) led: bool,
 }
 
@@ -73,8 +73,9 @@ pub(crate) async fn make(
         examined?;
     }
     match contact? {
-        // The answers so far say that this member was removed. That would make the agent archive
-        // its data. To be sure, ask again and give every host enough time to answer.
+        // This host is missing from the member lists received so far. The agent would conclude that
+        // it was removed, and archive its data. To be sure, ask again and give every host enough
+        // time to answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }

@@ -62,9 +62,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
-    // `server()` runs `etcd --version`, usually at the lowest CPU priority. But other hosts may be
-    // waiting for this host to create the cluster or to return as a member. In those two cases, use
-    // normal priority.
+    // `server()` finds the etcd program and checks its version, usually at the lowest CPU priority.
+    // But other hosts may be waiting for this host to create the cluster or to return as a member.
+    // In those two cases, use normal priority.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -117,8 +117,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         Endpoints::with_access(known, identity.cluster_id, ours, Arc::clone(&tls.access));
     let (orderer, ordered) = mpsc::channel(ORDERS);
     let agent = agent(&config, addresses, listen, server, folder, (endpoints, rpc, tls, orderer))?;
-    // Claim the name now only if there is a leader. Without a leader, the write would only time
-    // out. That would delay this host's etcd, which the other members may need for a quorum.
+    // If the cluster has a leader, reserve this host's name in the store right away. Without a
+    // leader, the write would only time out. That would delay this host's etcd, which the other
+    // members may need for a quorum.
     if contact.led {
         claim_early(&agent).await?;
     }
@@ -136,10 +137,11 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Rejects the start if a wrong name lookup would lead to a second cluster. A host ignores seeds
-/// that point to itself, and creates a cluster if no seed remains. Suppose the only seed of h2 is
-/// h1, but on h2 the name h1 resolves to 127.0.1.1. Without this check, h2 would create a cluster
-/// of its own.
+/// Keeps a host from creating a second cluster because it mistakes a seed for itself.
+///
+/// Suppose the only seed of h2 is h1, but on h2 the name h1 resolves to 127.0.1.1. A host ignores
+/// seeds that point to itself, and creates a cluster if no seed remains. So without this check, h2
+/// would create a cluster of its own.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -355,7 +357,7 @@ async fn claim_early(agent: &Arc<Context>) -> Result<(), StartError> {
         match steps::settle(agent).await {
             Ok(()) => name_claim::claim(agent).await.map(Some),
             Err(error @ StartError::ForeignCluster { .. }) => Err(ClaimError::Taken(error)),
-            // The host that creates the cluster may not have written its records yet.
+            // The cluster may be so new that its records are not in the store yet.
             Err(_) => Ok(None),
         }
     });

@@ -87,7 +87,7 @@ fn taken(
 struct Owner {
     name: String,
     pid: u32,
-    /// The system service of the process.
+    /// The systemd service that the listening process belongs to, such as `etcd`.
     service: Option<String>,
     /// The member name, if the process is an etcd.
     member: Option<String>,

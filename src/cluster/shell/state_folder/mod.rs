@@ -218,7 +218,7 @@ impl StateFolder {
         self.path().join("sock")
     }
 
-    /// A copy of the identity.
+    /// Returns a copy of the content of `identity.json`, as held in memory.
     pub fn identity(&self) -> StateIdentity {
         self.guard().clone()
     }
@@ -309,7 +309,7 @@ impl StateFolder {
         last_members::parse(&fs::read(self.path().join("members.json")).ok()?)
     }
 
-    /// Stores the members.
+    /// Saves the member list to `members.json` in the state directory.
     ///
     /// # Errors
     /// The file cannot be written.

@@ -9,8 +9,9 @@ use crate::cluster::shell::{now_seconds, state_folder};
 use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
 
-/// The files that belong to a cluster. A reset moves them into the archive. `identity.json` is
-/// copied instead of moved, because the original still has to say which host owns the directory.
+/// The files in the state directory that tie this host to a cluster. A reset moves them into the
+/// archive. `identity.json` is copied instead of moved, because the original still has to say which
+/// host owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
 /// The files with data from or about other hosts, such as their exports and the certificates. If a
@@ -24,7 +25,7 @@ const IDENTITY: &str = "identity.json";
 /// The result of a reset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reset {
-    /// The archive with all moved files.
+    /// The directory under `archive/` into which the reset moved the old cluster's files.
     pub archive: PathBuf,
     /// The cluster that the directory belonged to.
     pub cluster: Option<String>,
@@ -32,14 +33,14 @@ pub struct Reset {
     pub instance: String,
 }
 
-/// The files that a reset does not move.
+/// Selects which files a reset leaves in place instead of archiving them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
     /// Whether to keep the instance ID, the keys and the passwords. This must be false for a
     /// directory that was copied from another host.
     pub identity: bool,
-    /// Keep the certificates and the data about other hosts. A host needs them to rejoin a cluster
-    /// that was restored from a snapshot.
+    /// Whether to keep this host's certificates, and data from other hosts such as their exports. A
+    /// host needs these files to rejoin a cluster that was restored from a snapshot.
     pub others: bool,
 }
 

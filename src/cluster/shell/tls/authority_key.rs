@@ -136,7 +136,8 @@ pub(in crate::cluster::shell) fn resume(state: &Path) -> io::Result<()> {
 }
 
 impl Credentials {
-    /// Gives up the rights of a member. The CA's key is archived, since only members may use it.
+    /// Makes this host stop acting as a member. Archives the CA's key, since only members may use
+    /// it.
     pub(in crate::cluster::shell) fn resign(&self) {
         self.member.store(false, Ordering::Relaxed);
         let held = |key: &Mutex<Option<Secret>>| {

@@ -23,7 +23,7 @@ pub(super) enum Fault {
     NotYet(u64),
     /// An untrusted CA issued the certificate.
     Issuer,
-    /// The certificate is valid for these names, but not for the requested name.
+    /// The certificate lacks the expected name. The list holds the names that it does contain.
     Name(Vec<String>),
     /// Another reason, as rustls describes it.
     Other(String),

@@ -24,8 +24,8 @@ pub struct Deployer {
 }
 
 impl Deployer {
-    /// Exchanges the token in `token_file` for a certificate for the deployer `name`. Asks one seed
-    /// after another. Rejects a token file that other users can read.
+    /// Gets the first certificate for the deployer `name`, using the token in `token_file`. Asks
+    /// one seed after another. Rejects a token file that other users can read.
     ///
     /// # Errors
     /// No seed answers, or one rejects the token.

@@ -67,7 +67,7 @@ impl Asker {
         }
     }
 
-    /// Whether the certificate has this name.
+    /// Whether the sender presented a certificate that is valid for `name`.
     fn holds(&self, agent: &Context, name: &str) -> Result<bool, Denied> {
         let material = agent.tls.material().ok_or(JoinRefusal::Stranger)?;
         let roots = check::certificates(material.authority.as_bytes());
@@ -192,8 +192,9 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     }
 }
 
-/// Records the key before a certificate for it is issued. A certificate can be revoked only if its
-/// key is known.
+/// Adds `key`, the hash of a public key, to the [`IssuedRecord`] of `host` in the store. Call this
+/// before issuing the certificate, because a certificate can be revoked only if its key is on
+/// record.
 pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), Denied> {
     let place = PerHost::Issued.of(host);
     for _ in 0..TRIES {

@@ -36,8 +36,9 @@ pub(super) enum Failed {
     Refused(TlsError),
 }
 
-/// Sends a request to a join port. `with` holds the TLS configuration and a phrase for error
-/// messages. The phrase says where the trusted CAs come from, for example "the join token".
+/// Sends a request to a member's join port, where hosts ask for certificates. `with` holds the TLS
+/// configuration and a phrase for error messages. The phrase says where the trusted CAs come from,
+/// for example "the join token".
 pub(super) async fn post<T: DeserializeOwned>(
     at: &Url,
     path: &str,

@@ -19,9 +19,9 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 /// The purpose of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster::shell) enum TokenUse {
-    /// A host joins the cluster.
+    /// The token lets a host join the cluster.
     Join,
-    /// Deploying from a machine that has no agent.
+    /// The token lets a machine without an agent deploy to the cluster.
     Deploy,
 }
 
@@ -58,7 +58,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
          certificates from --cert-file"
             .to_owned()
     })?;
-    // While the CA is being replaced, the file lists the issuing CA first.
+    // The token must name the CA that issues certificates. While the CA is being replaced, the file
+    // `AUTHORITY_CERT` holds two CAs, and the issuing CA comes first.
     let authority = check::certificates(&authority)?;
     let authority = authority.first().ok_or("there is no CA certificate")?;
     let mut random = [0; 22];

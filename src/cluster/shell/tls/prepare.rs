@@ -227,7 +227,8 @@ impl Credentials {
     pub(in crate::cluster::shell) fn found(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {
-            // If this host was a member before, reuse the archived CA key.
+            // A host archives the CA's key when it stops being an etcd member. If this host has
+            // such a key and the key matches the CA, use it again.
             let former = read(self, FORMER_KEY)?.filter(|_| self.key().is_none());
             if let Some(key) = former.filter(|key| authority_key::issues(&material.authority, key))
             {

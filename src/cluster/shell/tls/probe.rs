@@ -172,7 +172,8 @@ async fn speaks_http(seed: &Url) -> bool {
     matches!(timeout(HANDSHAKE, asked).await, Ok(Ok(true)))
 }
 
-/// Whether the seed rejects the user or the password.
+/// Logs in to the seed with the configured etcd user and password. Returns an error if the seed
+/// rejects them, and `None` in all other cases.
 async fn password(seed: &Url, access: &Access) -> Option<TlsError> {
     const REFUSED: [i32; 3] = [3, 9, 16];
     let user = access.user()?.to_owned();

@@ -23,7 +23,7 @@ use crate::store::Store;
 const FILE: &str = "revoked.crl";
 /// The largest size of a serial number in bytes.
 const SERIAL: usize = 20;
-/// The pause after a failed attempt to write the list.
+/// The pause before retrying a failed update of the revocation list.
 const AGAIN: Duration = Duration::from_secs(1);
 
 impl Credentials {

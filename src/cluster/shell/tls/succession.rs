@@ -20,11 +20,12 @@ use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, S
 use crate::cluster::tls::token::digest;
 use crate::store::{Op, Store, Txn};
 
-/// The initial and the maximum interval between attempts to continue a CA replacement. An attempt
-/// can fail because another host has not done its part yet.
+/// The first and the longest pause between retries during a CA replacement. A step can fail because
+/// another host has not done its part yet.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Carries out this host's part whenever the cluster replaces its CA. Runs until it is dropped.
+/// Watches for a replacement of the cluster's CA, and does this host's share of the work. Runs
+/// until this future is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let watched = topology::rouse(Arc::clone(&agent.store), succession::key(), Arc::clone(&wake));
@@ -57,7 +58,8 @@ async fn record(agent: &Context) -> Result<Option<AuthorityRecord>, String> {
     Ok(entry.and_then(|entry| keys::read(&entry.value)))
 }
 
-/// Does this host's part of the current stage. The error names what is still missing.
+/// Brings this host up to the current stage of the CA replacement. The error says what is still
+/// missing.
 async fn keep_up(agent: &Context) -> Result<(), String> {
     let tls = &agent.tls;
     let Some(record) = record(agent).await? else { return Ok(()) };
@@ -66,8 +68,8 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
     let mut trusted = trusted(&material.authority)?;
     if !trusted.iter().any(|one| one.0 == new) {
         if !is_confirmed(&record, &material) {
-            // No trusted CA vouches for the CA in this record. The record is forged, or left over
-            // from an earlier CA replacement. Ignore it.
+            // The record proposes a new CA, but lacks the approval of a CA that this host trusts.
+            // So the record is forged, or left over from an earlier CA replacement. Ignore it.
             return Ok(());
         }
         // Every member fetches the new CA's key now, in case the host that created the key fails

@@ -18,9 +18,9 @@ const LIFETIME: u64 = 24 * 3600;
 pub(in crate::cluster::shell) struct Throwaway {
     /// The URL at which etcd serves.
     pub(in crate::cluster::shell) url: String,
-    /// The TLS files for etcd.
+    /// The TLS files for the temporary etcd.
     pub(in crate::cluster::shell) files: Files,
-    /// Connects to this etcd as `root`.
+    /// The credentials for connecting to the temporary etcd as `root`.
     pub(in crate::cluster::shell) access: Arc<Access>,
     /// The directory that holds the files. It is removed when this value is dropped.
     _folder: tempfile::TempDir,

@@ -21,7 +21,7 @@ pub(super) mod status;
 /// No time limit. Only the timeout of the store client applies.
 pub(super) const UNLIMITED: Duration = Duration::MAX;
 
-/// The start revision that makes a watch report only future changes.
+/// A watch that starts at this revision reports only future changes.
 const NOW: i64 = 0;
 /// The pause before a watch starts again.
 const AGAIN: Duration = Duration::from_secs(1);

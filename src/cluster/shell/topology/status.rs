@@ -25,10 +25,10 @@ use crate::cluster::topology::status::{ClusterView, MemberView, Role};
 
 /// How often to probe the members. Polling is needed because a member that stops sends no event.
 const LOOK: Duration = Duration::from_secs(1);
-/// How often a host that is not a member probes a healthy cluster. Polling is needed because an
+/// The interval at which a non-member host probes a healthy cluster. Polling is needed because an
 /// external etcd sends no event when its members are replaced.
 const SELDOM: Duration = Duration::from_secs(60);
-/// A status up to this age counts as current.
+/// How long the cluster status counts as current after a probe.
 const MOMENT: Duration = Duration::from_millis(200);
 /// How many probes in a row must find this host missing from etcd's member list. Only then does the
 /// agent treat the host as removed. One probe is not enough, because a list may be outdated.
@@ -37,7 +37,7 @@ const UNLISTED: u32 = 3;
 /// When the members are probed next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster::shell) enum NextLook {
-    /// The members have never been probed.
+    /// Nothing is scheduled yet, because the first probe has not finished.
     None,
     /// Within a second.
     Soon,
@@ -154,7 +154,7 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Whether this host's member was removed from the cluster without the local etcd noticing. Suppose
+/// Whether this host was removed from the cluster, although the local etcd has not noticed. Suppose
 /// all other members have changed their addresses. The local etcd then cannot reach any of them. It
 /// would never learn of a removal, and would wait for a leader forever.
 ///
