@@ -12,7 +12,7 @@ use thiserror::Error;
 const SEGMENT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'~').remove(b':').remove(b'-');
 
-/// The longest name of a host or of an exported resource, in bytes.
+/// The maximum length of an exported resource's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 512;
 
 /// The kind and name of a resource, displayed as `kind[name]`. Copies are cheap: they are one

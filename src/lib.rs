@@ -31,8 +31,8 @@
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-// Makes cargo rebuild the library when the path of the checkout changes. `.cargo/config.toml` sets
-// this variable to that path.
+// Reading `QUORATE_CHECKOUT` makes cargo rebuild the library when the path of the checkout changes.
+// `.cargo/config.toml` sets the variable to that path.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 #[doc(hidden)]

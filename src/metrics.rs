@@ -73,7 +73,7 @@ impl Counters {
         self.durations.values().map(|one| one.count).sum()
     }
 
-    /// Counts a run of a resource of this kind.
+    /// Adds one finished resource run to the metrics of the resource kind `kind`.
     pub fn record_run(&mut self, kind: &str, result: &'static str, took: Duration) {
         *self.runs.entry((kind.to_owned(), result)).or_default() += 1;
         let histogram = self.durations.entry(kind.to_owned()).or_default();

@@ -20,7 +20,7 @@ use crate::spec::{CollectRule, Meta, Semaphore};
 pub(crate) struct Overrides {
     /// Whether resources are only checked and never changed.
     pub(crate) noop: bool,
-    /// A lock that each resource holds during a run.
+    /// One semaphore that all resources share. It limits how many of them run at the same time.
     pub(crate) lock: Option<Semaphore>,
 }
 
@@ -68,8 +68,9 @@ pub(crate) struct Plan {
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// Collected resources that must be removed when their export is withdrawn. The agent saves
-    /// this list on disk, in case an export is withdrawn while the agent is stopped.
+    /// The resources that this host has collected and must remove if their exports are withdrawn.
+    /// The agent saves this list on disk, in case an export is withdrawn while the agent is
+    /// stopped.
     pub(crate) pending_removals: Vec<Collected>,
 }
 
@@ -85,7 +86,8 @@ pub(crate) struct Planner {
     collected: Vec<Collected>,
     /// The resources that were removed since the last call to [`Planner::step`].
     removed: Vec<ResourceId>,
-    /// The rules for which [`Planner::accept`] has succeeded since the last step.
+    /// The collect rules that may exceed their `max_drop` limit in the next call to
+    /// [`Planner::step`]. [`Planner::accept`] adds rules to this list.
     accepted: Vec<Arc<str>>,
     /// Whether some exports have not been read from the store yet. [`Planner::step`] updates this
     /// field and the three below, even if compiling the graph fails.
@@ -125,8 +127,9 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner. After a restart, pass the saved copy of [`Plan::pending_removals`]. Each
-    /// resource in that list is removed once its export has been withdrawn.
+    /// Creates a planner. After a restart, `pending_removals` is the list that the agent saved from
+    /// [`Plan::pending_removals`]. Each resource in that list is removed once its export has been
+    /// withdrawn.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -247,9 +250,9 @@ impl Planner {
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
 
-    /// Makes the planner treat `program` as the program of its last plan. The two must have equal
-    /// content. The planner compares programs by pointer, so it would not recognize a copy in a new
-    /// `Arc` without this call.
+    /// Updates the planner's pointer after the same graph file was parsed again into a new `Arc`.
+    /// The planner compares programs by pointer, so it would otherwise take `program` for a changed
+    /// one. The content of `program` must equal that of the program used for the last plan.
     pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
         self.collector.program_is_now(program);
         if let Some(of) = &mut self.made_of {
@@ -257,18 +260,18 @@ impl Planner {
         }
     }
 
-    /// Lets a collect rule continue after it has lost too many exports.
+    /// Confirms that the exports which disappeared from a collect rule are really meant to be gone.
     ///
-    /// If a rule loses more exports than its `max_drop` allows, the rule ignores the loss and keeps
-    /// its last set of exports. After this call, the next plan uses the current exports again.
-    /// Returns whether the rule was keeping its last set.
+    /// If more exports disappear at once than the rule's `max_drop` allows, the rule keeps its last
+    /// set of exports. After this call, the next plan uses the current exports again. Returns
+    /// whether the rule was keeping its last set.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
         holds
     }
 
-    /// The resources of other hosts that this host applies.
+    /// The resources that this host has collected from other hosts and now applies.
     pub(crate) fn collected(&self) -> &[Collected] {
         &self.collected
     }

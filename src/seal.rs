@@ -26,11 +26,11 @@ type Kdf = hpke::kdf::HkdfSha256;
 /// A fixed label that is passed to HPKE as `info`. Decrypting a content key needs the same label,
 /// so a ciphertext from another protocol or format version is rejected.
 const PURPOSE: &[u8] = b"quorate seal 1";
-/// The length of all keys.
+/// The length of each key (public, private or symmetric), in bytes.
 const KEY_BYTES: usize = 32;
 /// The prefix in the text form of a public key.
 const PUBLIC_PREFIX: &str = "x25519:";
-/// The prefix of a private key as text.
+/// The prefix in the text form of a private key.
 const PRIVATE_PREFIX: &str = "x25519-seed:";
 
 /// The public key of a host. Other hosts use it to seal data for this host.
@@ -166,7 +166,8 @@ impl PrivateKey {
     }
 }
 
-/// Encrypts a content key for a host. Returns `None` if the host's public key is invalid.
+/// Encrypts `key`, the symmetric key of the sealed data, so that only `host` can read it. Returns
+/// `None` if the host's public key is invalid.
 fn seal_key(host: &str, public: &PublicKey, key: &[u8], seed: [u8; 32]) -> Option<Vec<u8>> {
     let public = <Kem as hpke::Kem>::PublicKey::from_bytes(&public.0).ok()?;
     let (sender, sealed) = hpke::single_shot_seal_with_rng::<Cipher, Kdf, Kem>(

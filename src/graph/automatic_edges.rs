@@ -55,7 +55,7 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether an automatic edge may make `other` wait for this directory. A collected directory
+    /// Whether an automatic edge from this directory to `other` is allowed. A collected directory
     /// delays only resources that were collected from the same host. Without this restriction, one
     /// host's failing directory could block local resources and the exports of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {

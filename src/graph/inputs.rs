@@ -62,7 +62,8 @@ impl ResourceSpec {
         found
     }
 
-    /// Whether the export includes this field with the value that the resource declares.
+    /// Whether this resource exports `field` unchanged. False if the resource is not exported, or
+    /// if its export omits or overrides the field.
     fn publishes(&self, field: &str) -> bool {
         self.export.as_ref().is_some_and(|export| {
             let terms = &export.terms;

@@ -26,7 +26,8 @@ pub use rank::ranks;
 
 pub use self::automatic_edges::add as add_automatic_edges;
 
-/// Resources and their order. The edges refer only to existing vertices, and form no cycle.
+/// Resources and the dependencies between them. The edges refer only to existing vertices, and form
+/// no cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Graph {
     /// The graph's name, from the `graph` key of the file.
@@ -84,7 +85,8 @@ pub enum Origin {
     Local,
     /// The resource was collected from exports.
     Collected {
-        /// The hosts that export the resource with the same values.
+        /// The hosts that export the resource. If there are several, they all export the same
+        /// values.
         from: Vec<HostName>,
         /// The directory that the resource's paths must stay in, if the collect rule sets one.
         within: Option<Arc<Path>>,
@@ -105,7 +107,7 @@ impl Origin {
 /// and the new graph.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edge {
-    /// Whether a change of the first resource refreshes the second.
+    /// Whether a change of the edge's source resource refreshes its target resource.
     pub notify: bool,
     /// Whether the edge is declared or automatic.
     pub origin: EdgeOrigin,
@@ -113,7 +115,7 @@ pub struct Edge {
     pub name: Option<String>,
 }
 
-/// Where an edge comes from.
+/// Why an edge exists: the user declared it, or quorate added it automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EdgeOrigin {
     /// The graph file declares the edge.

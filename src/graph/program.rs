@@ -79,7 +79,8 @@ pub struct ResourceSpec {
     /// The positions of the field values in the graph file. Empty if the resource does not come
     /// from a graph file.
     pub field_spans: Vec<(&'static str, Span)>,
-    /// The built resource. Empty if the resource is only exported.
+    /// Caches the runnable [`Resource`] that was created from the fields. Empty if the resource is
+    /// only exported.
     pub built: Built,
 }
 
@@ -113,7 +114,8 @@ impl ResourceSpec {
         }
     }
 
-    /// The built resource. Builds it now if that has not happened yet.
+    /// Returns the runnable [`Resource`] for this declaration. If none is cached, builds it from
+    /// the fields.
     pub(super) fn built_with(&self, kinds: &[&Kind]) -> Result<Arc<dyn Resource>, Vec<Diagnostic>> {
         if let Some(built) = self.built.of(&self.fields) {
             return Ok(Arc::clone(built));
@@ -176,7 +178,7 @@ pub struct EdgeSpec {
     pub name: Option<String>,
     /// The resource that runs first.
     pub from: ResourceId,
-    /// The resource that runs after the first one has succeeded.
+    /// The resource that runs after the resource `from` has succeeded.
     pub to: ResourceId,
     /// A change in `from` refreshes `to`.
     pub notify: bool,
@@ -261,8 +263,8 @@ pub struct Collected {
 }
 
 impl Collected {
-    /// The built resource. Builds it now if that has not happened yet. The error is an empty list
-    /// if the kind is unknown.
+    /// Returns the runnable [`Resource`]. If none is cached, builds it from the fields. The error
+    /// is an empty list if the kind is unknown.
     pub(super) fn built_with(&self, kinds: &[&Kind]) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
         match self.built.of(&self.fields) {
             Some(built) => Ok(Arc::clone(built)),

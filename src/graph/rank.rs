@@ -16,7 +16,8 @@ pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> V
     for at in 0..n {
         first[at + 1] += first[at];
     }
-    // Vertex `v` has the successors `after[first[v]..first[v + 1]]`.
+    // `after` lists the successors of all vertices, grouped by vertex. The group of vertex `v`
+    // starts at index `first[v]` and ends before `first[v + 1]`.
     let (mut next, mut after) = (first.clone(), vec![0; first[n]]);
     for (from, to) in edges {
         after[next[from]] = to;

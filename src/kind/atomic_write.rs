@@ -25,7 +25,7 @@ use crate::ident::ResourceId;
 /// The bits of a mode that are permissions.
 const MODE_MASK: u32 = 0o7777;
 
-/// The number of bytes compared at a time.
+/// How many bytes [`Comparison`] reads from the existing file at a time.
 const CHUNK: usize = 64 << 10;
 
 /// Opens a regular file for reading. Returns `None` if there is no file. The error is a message for
@@ -55,9 +55,9 @@ fn open_at(way: &OpenDirectory<'_>) -> io::Result<File> {
     Ok(File::from(openat(way.dir(), way.name(), reading(), Mode::empty())?))
 }
 
-/// Replaces the file at `path` with the data that `fill` writes. The new file keeps the owner and
-/// mode of the old one. If there was no old file, the new file gets `mode`. The error is a message
-/// for the user.
+/// Replaces the file at the path `at` with the data that `fill` writes. The new file keeps the
+/// owner and mode of the old one. If there was no old file, the new file gets `mode`. The error is
+/// a message for the user.
 pub(super) fn replace<'a>(
     at: impl Into<ConfinedPath<'a>>,
     mode: u32,
@@ -151,7 +151,8 @@ impl Comparison {
         Comparison { old, same: true, buffer: vec![0; CHUNK] }
     }
 
-    /// Whether the written data is equal to the whole file.
+    /// Ends the comparison. Returns true if the file contains exactly the bytes that this writer
+    /// has received.
     pub(super) fn finish(mut self) -> io::Result<bool> {
         Ok(self.same && self.old.read(&mut [0])? == 0)
     }

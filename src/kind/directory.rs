@@ -1,4 +1,5 @@
-//! Opens the directory of a file once. All later operations on the file use that directory handle.
+//! Accesses a file through a handle to its parent directory. The directory is opened only once, and
+//! all later operations on the file use that handle.
 //!
 //! A symbolic link in the path is followed only if it is trusted. A link is trusted if it belongs
 //! to root or to the agent's user. A link is also trusted if its directory belongs to one of these
@@ -38,7 +39,8 @@ const TEMPORARY_TRIES: usize = 16;
 /// The maximum number of symbolic links to follow in one path. The kernel has the same limit.
 pub(super) const LINKS_MAX: usize = 40;
 
-/// The mode bits that let other users create a link in a directory.
+/// The write permission bits for group and others. If one is set on a directory, users other than
+/// the owner may be able to create symbolic links there.
 pub(super) const OTHERS_WRITE: mode_t = 0o022;
 
 /// The path contains a link that another user may have created.
@@ -54,8 +56,8 @@ pub(super) struct ForeignLink {
     owner: u32,
 }
 
-/// Flags to open a directory as the base for calls such as `openat`. With these flags, the agent
-/// needs no read permission on the directory.
+/// The flags for opening a directory whose handle is only passed to calls such as `openat`. With
+/// these flags, the agent needs no read permission on the directory.
 pub(super) fn passage() -> OFlag {
     OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
@@ -66,7 +68,7 @@ pub(super) fn reading() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC
 }
 
-/// A path, split into its open parent directory and its file name.
+/// A handle to an open directory, together with the name of one file in that directory.
 pub(super) struct OpenDirectory<'a> {
     dir: Arc<OwnedFd>,
     name: &'a Path,
@@ -88,8 +90,8 @@ struct ThreadState {
     turns: DirectoryTurns,
 }
 
-/// A directory that stays open between runs. It is reused only for the same path and the same
-/// confinement (the field `within`).
+/// A directory handle that is cached from one resource run to the next. It is reused only for the
+/// same path and the same confinement (the field `within`).
 #[derive(Debug)]
 struct Kept {
     path: PathBuf,
@@ -98,7 +100,8 @@ struct Kept {
     turn: Asked,
 }
 
-/// Whether this thread has requested the lock for modifying the directory.
+/// Threads take a per-directory lock before they modify a directory. This enum tracks whether the
+/// thread has requested that lock for its cached directory.
 #[derive(Debug)]
 enum Asked {
     Not,
@@ -159,8 +162,9 @@ impl<'a> OpenDirectory<'a> {
         Ok(OpenDirectory { dir: Arc::new(at.directory(parent)?), name, kept: false })
     }
 
-    /// Like [`OpenDirectory::to`], but reuses the cached directory if it matches. Otherwise caches
-    /// the newly opened directory.
+    /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
+    /// The cached handle is reused if it has the same path and the same confinement. Otherwise the
+    /// newly opened directory replaces it.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };
@@ -186,7 +190,7 @@ impl<'a> OpenDirectory<'a> {
         self.kept
     }
 
-    /// Uses the open directory `dir` as the parent of `path`.
+    /// Pairs the file name of `path` with `dir`, an existing handle to the parent directory.
     pub(super) fn within(dir: OwnedFd, path: &'a Path) -> Self {
         let name = path.file_name().map_or(Path::new("."), Path::new);
         OpenDirectory { dir: Arc::new(dir), name, kept: false }
@@ -410,8 +414,8 @@ impl Drop for Temporary<'_> {
     }
 }
 
-/// The umask of the process, read only once. It is read from `/proc`, because `umask(2)` would
-/// briefly change the umask, and a command could inherit the wrong value.
+/// The umask of the process, cached after the first call. It is read from `/proc`, because
+/// `umask(2)` would briefly change the umask, and a command could inherit the wrong value.
 pub(super) fn umask() -> u32 {
     static MASK: OnceLock<u32> = OnceLock::new();
     *MASK.get_or_init(|| {

@@ -118,7 +118,8 @@ impl<'a> Reader<'a> {
         self.fields.contains_key(name)
     }
 
-    /// A number within a range. `what` is the unit in the error message.
+    /// Reads the field `name` as a number, and records a mistake if it is outside `range`. The
+    /// error message shows `what` as the unit.
     pub(super) fn number(
         &mut self,
         name: &'static str,
@@ -135,7 +136,7 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// A list of texts.
+    /// Reads the field `name` as a list of strings. `None` if the field is absent or is not a list.
     pub(super) fn list(&self, name: &str) -> Option<Vec<String>> {
         list(self.fields, name)
     }

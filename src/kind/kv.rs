@@ -55,15 +55,16 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", FIELDS, build)
 };
 
-/// The fields that undo a `kv`: the same key, but no value. A `kv` without a value removes its key.
+/// Returns the fields of a resource that removes this `kv` again: the same key, but no value. A
+/// `kv` without a value removes its key.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.retain(|name, _| matches!(name, "key" | "mapped"));
     Some(inverse)
 }
 
-/// The key in the store. A per-host (`mapped`) key gets a trailing slash, so that it differs from
-/// the shared key of the same name.
+/// Identifies what a `kv` resource manages: its key in the store. A per-host (`mapped`) key gets a
+/// trailing slash, so that it differs from the shared key of the same name.
 fn subject(id: &ResourceId, fields: &Fields) -> Option<String> {
     let (key, mapped) = place(&Reader::new(fields), id);
     Some(if mapped { format!("{key}/") } else { key })
@@ -75,8 +76,9 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(format!("the key `{key}`{own}"))
 }
 
-/// The settings that are compared to find conflicts between resources. If the field `skiplessthan`
-/// is set, no conflict is reported: except on a refresh, the resource only raises the stored value.
+/// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
+/// If the field `skiplessthan` is set, no conflict is reported: except on a refresh, the resource
+/// only raises the stored value.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -105,7 +107,8 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// How the stored value is compared with the wanted one for `skiplessthan`.
+/// With the field `skiplessthan`, a `kv` does not overwrite a greater value in the store. This enum
+/// says whether that applies, and how the two values are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,
@@ -149,7 +152,7 @@ struct Kv {
     skip: Skip,
 }
 
-/// The change that the key needs.
+/// What a run of a `kv` resource must do with its key in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Leave,

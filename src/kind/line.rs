@@ -155,8 +155,8 @@ struct Line {
     wanted: Wanted,
 }
 
-/// The content of a file and its metadata. Comparing two such values shows whether the file was
-/// replaced or rewritten between two reads.
+/// A file's content and metadata. Comparing two such values shows whether the file was replaced or
+/// rewritten between two reads.
 #[derive(PartialEq, Eq)]
 struct Held {
     bytes: Vec<u8>,

@@ -1,11 +1,11 @@
 //! Finds conflicts between resources that manage the same object, such as a file.
 
-/// One setting of a resource.
+/// One requirement that a resource places on the file or key that it manages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Aspect {
     /// Whether the object exists.
     Exists(bool),
-    /// The complete content.
+    /// The complete content of the file, or the value of the key.
     Whole(String),
     /// The origin of the file's content, such as the path of a source file. The content itself is
     /// unknown until the resource runs.
@@ -13,18 +13,18 @@ pub enum Aspect {
     /// One line of a file. The flag is true if the line must be present, and false if it must be
     /// absent.
     Part(String, bool),
-    /// Another attribute, by field name.
+    /// A file attribute, given as a field name and a value, such as `owner` and `root`.
     Attribute(&'static str, String),
 }
 
-/// Two settings that cannot both apply.
+/// A disagreement between two resources that manage the same object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conflict {
-    /// Name of the setting.
+    /// What the resources disagree about, such as `content` or `mode`.
     pub about: &'static str,
-    /// True if the resources definitely conflict, and false if they might. Suppose one resource
-    /// copies a file, and another adds a line to the copy. They conflict only if the original lacks
-    /// that line, which is not known yet.
+    /// Whether the conflict is definite, as opposed to only possible. Suppose one resource copies a
+    /// file, and another adds a line to the copy. They conflict only if the original lacks that
+    /// line, which is not known yet.
     pub certain: bool,
 }
 

@@ -77,7 +77,7 @@ pub enum FieldType {
 /// One row of a kind's field table. The parser, the help and the JSON schema all use the table.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldDef {
-    /// The key in the graph file.
+    /// The name of the field, as written in the graph file.
     pub name: &'static str,
     /// The type of the field's value.
     pub ty: FieldType,
@@ -208,21 +208,22 @@ impl Kind {
         (self.subject)(id, fields)
     }
 
-    /// Names the file or store key that the resource writes to. Resources that return the same name
-    /// are checked for conflicts with each other. For example, all `line` resources of one file
-    /// return the path of that file.
+    /// Names the object that the resource writes to: a file, or a key in the store. Resources that
+    /// return the same name are checked for conflicts with each other. For example, all `line`
+    /// resources of one file return the path of that file.
     pub fn keeps(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.keeps)(id, fields)
     }
 
-    /// The properties that the resource sets on its object. Used to find conflicts.
+    /// What the resource requires of the file or key that it manages, such as the content or mode.
+    /// Used to find conflicts between resources.
     pub fn aspects(&self, id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
         (self.aspects)(id, fields)
     }
 
-    /// A hint for the user if something keeps undoing the resource's changes. The hint names the
-    /// likely cause: another program or host. Returns `None` if frequent changes can be normal for
-    /// this resource, as for a copy of a file that is often updated.
+    /// The hint to show when a resource has to make the same repair again and again. The hint names
+    /// the likely cause: another program or host. Returns `None` if frequent changes can be normal
+    /// for this resource, as for a copy of a file that is often updated.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -257,8 +258,8 @@ pub enum Watch {
         /// Whether to also report events for the entries of the directory, one level deep.
         children: bool,
     },
-    /// Changes of a directory, as for [`Watch::Path`], and of everything below the directory. Links
-    /// are not followed.
+    /// Changes of a directory and of everything below it. The directory itself is watched as with
+    /// [`Watch::Path`]. Links are not followed.
     Tree(Arc<Path>),
     /// A key of the store. A key that ends in a slash includes everything below it.
     Key(String),
@@ -274,7 +275,7 @@ pub enum Watch {
 pub struct Hints {
     /// The path that this resource manages, without a trailing slash.
     pub path: Option<PathBuf>,
-    /// Whether that path is a directory that this resource creates.
+    /// Whether the resource creates a directory at `path`.
     pub directory: bool,
 }
 
@@ -312,10 +313,12 @@ pub struct Context {
     /// Tells the file watcher that this resource renames a temporary file into place, so that the
     /// event does not trigger another run. Use it only if no other user can write to the file.
     pub mover: MoveAnnouncer,
-    /// A cache of the directory that the previous run on this thread opened.
+    /// Caches an open directory handle, so that consecutive resource runs on one thread can share
+    /// it.
     pub ways: OpenDirectories,
-    /// The directory that the resource's path must stay inside, as a normalized absolute path.
-    /// A collect rule can set this limit, because the exporting host can influence the path.
+    /// If set, the resource's path must be inside this directory. The directory's path is absolute
+    /// and normalized. A collect rule can set this limit, because the exporting host can influence
+    /// the resource's path.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
@@ -372,7 +375,8 @@ pub struct PathsInGraph {
 type ManagedPaths = Box<dyn FnOnce() -> BTreeSet<PathBuf> + Send>;
 
 impl PathsInGraph {
-    /// Uses the paths that `make` returns.
+    /// Creates the list of managed paths. The closure `make` computes the paths when they are first
+    /// needed.
     pub fn new(make: impl FnOnce() -> BTreeSet<PathBuf> + Send + 'static) -> Self {
         PathsInGraph {
             paths: Arc::new(LazyLock::new(Box::new(make))),
@@ -412,15 +416,16 @@ impl PathsInGraph {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether `purge` can trust the graph. Returns false if the graph might lack files that this
-    /// host collected earlier (see [`PathsInGraph::as_sure`]). In that case, `purge` spares the
-    /// files that it found on its first run, and removes only files that appear later.
+    /// Whether `purge` may treat every file outside the graph as unmanaged. Returns false if the
+    /// graph might lack files that this host collected earlier (see [`PathsInGraph::as_sure`]). In
+    /// that case, `purge` spares the files that it found on its first run, and removes only files
+    /// that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }
 
-    /// Whether the list is complete. While it is incomplete, an unlisted path may still belong to a
-    /// resource.
+    /// Whether all managed paths are known. False while this host may still collect more resources,
+    /// which could manage further paths.
     pub fn is_whole(&self) -> bool {
         self.whole
     }
@@ -484,7 +489,7 @@ pub trait Resource: Send + Sync + Debug {
     async fn run(&self, cx: &Context) -> Result<Outcome, String>;
 }
 
-/// The outcome for a resource that has nothing to do on the host. Normally this is `Unchanged`. If
+/// The outcome of a run that needed to change nothing on the host. Normally this is `Unchanged`. If
 /// the run is a refresh, a change is reported anyway, because only a change notifies dependent
 /// resources.
 fn passed_on(cx: &Context) -> Outcome {

@@ -1,5 +1,6 @@
-//! Tracks the files that resources rename into place when they run. A resource ignores the inotify
-//! event for its own move, so that it does not mistake the move for a change by another program.
+//! Keeps a resource from reacting to its own writes. A resource writes a file by renaming a
+//! temporary file into place. It must ignore the inotify event for that move, or it would mistake
+//! the move for a change by another program.
 //!
 //! Before a run renames a temporary file, it registers ("announces") the temporary name here. Each
 //! announcement suppresses only one event, so that no other move is ignored. Other resources that
@@ -27,7 +28,7 @@ impl OwnMoves {
         self.lock().remove(temporary)
     }
 
-    /// Empties the list. Call this after inotify events were lost.
+    /// Forgets all announced renames. Call this after inotify events were lost.
     pub fn clear(&self) {
         self.lock().clear();
     }

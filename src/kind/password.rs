@@ -17,8 +17,8 @@ use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, W
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
 
-/// The characters of a password. Letters and digits are safe in every shell and file format, and on
-/// every keyboard.
+/// The characters that passwords are generated from. Letters and digits are safe in every shell and
+/// file format, and on every keyboard.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
 /// Random bytes at or above this value are discarded. A byte selects a character by `byte % 62`,
@@ -29,7 +29,7 @@ const FAIR: usize = 256 - 256 % ALPHABET.len();
 /// The default length, as in mgmt.
 const LENGTH: i64 = 64;
 
-/// The longest password.
+/// The maximum allowed length of a password, in characters.
 const LENGTH_MAX: i64 = 65_535;
 
 const FIELDS: &[FieldDef] = &[
@@ -61,7 +61,8 @@ struct Password {
     id: ResourceId,
     length: usize,
     saved: bool,
-    /// The generated password, if `saved` is false. Such a password is kept only in memory.
+    /// Holds the generated password if the resource has `saved: false`. Such a password is never
+    /// written to disk.
     made: Mutex<Option<String>>,
 }
 
@@ -71,7 +72,7 @@ impl fmt::Debug for Password {
     }
 }
 
-/// The change that the password needs.
+/// What a run of a `password` resource does, depending on the password that is already stored.
 #[derive(PartialEq, Eq)]
 enum Action {
     /// The existing password is valid and stays.
@@ -82,7 +83,8 @@ enum Action {
     Damaged,
 }
 
-/// The change that is needed if the file contains `old`.
+/// Decides whether to keep the stored password `old` or to generate a new one. `old` is `None` if
+/// no password is stored yet.
 fn plan(old: Option<&[u8]>, length: usize, refresh: bool) -> Action {
     let Some(old) = old else { return Action::Make("password created") };
     match std::str::from_utf8(old) {

@@ -161,7 +161,8 @@ impl Tar {
         builder.finish()
     }
 
-    /// Whether this is the archive itself, or the temporary file that will replace it.
+    /// Whether the file `name` in `directory` must be left out of the archive. That applies to the
+    /// archive itself, and to the temporary file that will replace it.
     fn is_own(&self, directory: &Path, name: &OsString) -> bool {
         self.path.parent() == Some(directory)
             && (self.path.file_name() == Some(name)
@@ -281,7 +282,7 @@ mod tests {
         ("inputs", Value::List(paths.iter().map(text).collect()))
     }
 
-    /// Names, types and sizes in an archive.
+    /// Lists the name, type and size of each entry in the archive at `path`.
     fn entries(path: &Path) -> Vec<String> {
         let mut archive = ::tar::Archive::new(File::open(path).unwrap());
         let shown = |entry: io::Result<::tar::Entry<File>>| {

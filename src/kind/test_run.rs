@@ -40,7 +40,7 @@ thread_local! {
     static BUILT: RefCell<Vec<ResourceId>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Records that a kind has built this resource.
+/// Notes that the resource `id` is being built, so that tests can check this with [`built`].
 pub(super) fn count(id: &ResourceId) {
     BUILT.with_borrow_mut(|all| all.push(id.clone()));
 }
@@ -52,7 +52,8 @@ pub(crate) fn built() -> Vec<ResourceId> {
     all
 }
 
-/// The context for a run that may make changes, with its own store.
+/// Creates a test context that allows changes (no dry run). Each context gets a new in-memory
+/// store.
 pub(crate) fn context() -> Context {
     context_on(Arc::new(MemoryStore::new()))
 }

@@ -1,5 +1,5 @@
-//! The kind `timer`: ticks at a fixed interval. Each tick counts as a change. The timer therefore
-//! notifies its dependent resources, and they run again.
+//! The kind `timer`, which ticks at a fixed interval. Each tick counts as a change. The timer
+//! therefore notifies its dependent resources, and they run again.
 //!
 //! A refresh counts as an extra tick. The first tick comes one interval after the start. Ticks are
 //! not aligned to the time of day.

@@ -13,9 +13,9 @@ pub enum Filter {
     All(Vec<Filter>),
     /// At least one of these conditions is true.
     Any(Vec<Filter>),
-    /// The inner condition is false.
+    /// The negation of the inner condition.
     Not(Box<Filter>),
-    /// A condition on a part of the export.
+    /// A condition on one property of the export, such as its name or a field.
     Part(Part, Pattern, String),
     /// A condition on a label.
     Label(Whose, String, LabelPattern, String),
@@ -34,7 +34,7 @@ pub enum Part {
     Field(String),
 }
 
-/// The owner of a label.
+/// Whose labels a condition tests: those of the export, or those of the exporting host.
 #[derive(Clone, Copy, Debug)]
 pub enum Whose {
     /// The export.
@@ -47,10 +47,10 @@ pub enum Whose {
 #[derive(Clone, Debug)]
 pub struct LabelPattern(Test);
 
-/// Why a condition is false.
+/// Explains why an export does not satisfy a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Miss {
-    /// The tested part, for instance `labels.role`.
+    /// The property of the export that was tested, for instance `labels.role`.
     pub what: String,
     /// The full explanation, for messages.
     pub why: String,
@@ -197,7 +197,8 @@ fn miss(what: &str, text: &str, pattern: &Pattern, wanted: &str) -> Option<Miss>
     (!pattern.matches(text)).then(|| Miss::of(what, Some(text), wanted))
 }
 
-/// Whether a scalar, or an element of a list, matches.
+/// Whether `pattern` matches the text form of `value`. For a list, one matching element is enough.
+/// A map never matches.
 fn any_text(value: &Value, pattern: &Pattern) -> bool {
     match value {
         Value::Str(text) => pattern.matches(text),
@@ -227,7 +228,7 @@ fn brief(text: &str) -> String {
     text.chars().take(60).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// Describes the texts that a matcher accepts, for messages.
+/// Describes a matcher for a message to the user, for example `one of "web", "db"`.
 fn shown(matcher: &Matcher) -> String {
     match matcher {
         Matcher::Is(text) | Matcher::Glob(text) => format!("\"{text}\""),

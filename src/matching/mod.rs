@@ -43,7 +43,7 @@ impl ThisHost {
     }
 }
 
-/// The data of one export that conditions and templates can read.
+/// An export, as seen by conditions and templates.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The name that the export is published under.

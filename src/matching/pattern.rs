@@ -10,9 +10,9 @@ use regex::{Regex, RegexBuilder, bytes};
 
 use crate::spec::rule::{LabelTest, Matcher};
 
-/// The longest regular expression, in bytes.
+/// The maximum allowed length of a regular expression, in bytes.
 const REGEX_BYTES_MAX: usize = 256;
-/// The longest glob, in bytes.
+/// The maximum allowed length of a glob, in bytes.
 const GLOB_BYTES_MAX: usize = 1024;
 /// The most memory that a compiled regular expression may use, in bytes.
 const REGEX_SIZE_MAX: usize = 1 << 20;

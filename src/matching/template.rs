@@ -13,11 +13,12 @@ use crate::spec::Value;
 /// The values that an expression or template may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Data about one export and about this host.
+    /// The template can read the variables of one export, such as `name`, and `me` (this host).
     Export,
     /// This host.
     Host,
-    /// This host, and all exports that one `gather` rule combines.
+    /// The template can read `me` (this host) and `exports`, the list of all exports that a
+    /// `gather` rule combines.
     Gather,
 }
 
@@ -48,7 +49,7 @@ pub enum TemplateError {
     Other(String),
 }
 
-/// An expression of a rule's `if`.
+/// A compiled expression from the `if` condition of a collect rule.
 #[derive(Clone, Debug)]
 pub struct Expression(Expr);
 
@@ -104,8 +105,8 @@ impl Template {
     }
 }
 
-/// The directory at the start of a path template, before the first expression. `None` if that
-/// directory is `/`.
+/// The fixed directory that a path template starts with: `/etc/app/` for `/etc/app/{{ name }}`.
+/// `None` if that directory is `/`, or if the template does not start with a slash.
 pub fn literal_prefix(source: &str) -> Option<&str> {
     let end = ["{{", "{%", "{#"].iter().filter_map(|tag| source.find(tag)).min();
     let end = end.unwrap_or(source.len());

@@ -12,7 +12,7 @@ fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()
 }
 
-/// Calls `see` with one export of each of these hosts.
+/// Creates one test export for each host in `hosts`, and calls `see` once with the whole list.
 fn with<T>(hosts: &[&str], see: impl FnOnce(&[Subject<'_>], &ThisHost) -> T) -> T {
     let labels = BTreeMap::from([("role".to_owned(), "web".to_owned())]);
     let fields = Fields::from([
@@ -77,7 +77,7 @@ fn a_glob_crosses_slashes_in_names_and_not_in_paths() {
 fn invalid_globs_and_regexes_are_rejected() {
     for wrong in ["", "[ab", "{a,b", "a]b}"] {
         if wrong == "a]b}" {
-            // An unmatched `]` is allowed, so test only the unmatched `}`.
+            // In `a]b}`, only the unmatched `}` is a mistake, so test `ab}` instead.
             assert!(Pattern::new(&Matcher::Glob("ab}".to_owned())).is_err());
             continue;
         }
@@ -239,7 +239,8 @@ fn no_source_is_too_long_or_too_deep_for_the_stack() {
     assert!(text("{% include 'x' %}").is_err() && text("{% macro m() %}{% endmacro %}").is_err());
 }
 
-/// The limits for each filter are tested in `tests/templates.rs`.
+/// A short template cannot use unlimited time or memory. The limits of the individual filters are
+/// tested in `tests/templates.rs`.
 #[test]
 fn few_words_make_no_large_value() {
     let spent = Err("evaluation needs too much time or memory".to_owned());

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::{Subject, ThisHost};
 use crate::spec::{Fields, Value};
 
-/// The values for one expression or template.
+/// The variables that an expression or template can read during one evaluation.
 #[derive(Clone, Debug)]
 pub struct Vars<'a> {
     pub(super) me: &'a ThisHost,
@@ -58,7 +58,7 @@ pub(super) enum Val<'v> {
     Map(Map<'v>),
 }
 
-/// A map borrowed from the template or its variables. Expressions cannot create maps.
+/// A map value during evaluation. Maps are always borrowed, because expressions cannot create them.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Map<'v> {
     Values(&'v BTreeMap<String, Value>),
@@ -99,7 +99,7 @@ impl<'v> Val<'v> {
         }
     }
 
-    /// Whether the value counts as true: it is not false, zero or empty.
+    /// Whether the value counts as true. Only `false`, zero and empty values count as false.
     pub(super) fn is_true(&self) -> bool {
         match self {
             Val::Items(items) => !items.is_empty(),

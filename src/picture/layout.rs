@@ -3,7 +3,8 @@
 
 use std::ops::Range;
 
-/// The maximum number of bends in all edges together. If more are needed, all edges are straight.
+/// The limit on the total number of bends in the lines that are drawn for edges. If more are
+/// needed, all edges are straight.
 ///
 /// The picture shows resources as boxes in columns. To pass between the boxes, an edge bends in
 /// each column that it crosses. A huge graph could thus need millions of bends.
@@ -129,8 +130,8 @@ fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
             free = y + half;
             pushed += y - wanted;
         }
-        // To avoid overlaps, the loop above only ever moved spots down. To compensate, move the
-        // whole column up by the average distance that the spots moved.
+        // The loop above resolved overlaps by pushing spots (boxes and gaps for edges) downwards.
+        // To compensate, move the whole column up by the average distance of these pushes.
         let shift = pushed / (wanted.len().max(1) as f64);
         columns[column].iter().for_each(|at| spots[*at].y -= shift);
     }

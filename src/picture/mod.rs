@@ -1,5 +1,5 @@
-//! Renders a graph in several formats, with its resources, their states and their edges. The same
-//! graph always gives the same text.
+//! Renders a graph in several formats. The output shows the resources, the state of each resource,
+//! and the edges. The same graph always gives the same text.
 
 use std::collections::BTreeMap;
 
@@ -62,9 +62,10 @@ pub enum Standing {
     Local,
     /// Collected from other hosts and applied here.
     Collected,
-    /// Exported to others and not applied here.
+    /// The resource is exported to other hosts, but this host does not apply it.
     Hidden,
-    /// Mentioned in an edge, but not collected yet.
+    /// An edge in the graph file names the resource, but this host does not have it. The host may
+    /// still collect it from another host.
     Awaited,
 }
 
@@ -75,7 +76,7 @@ pub struct Link {
     pub from: String,
     /// The ID of the resource that runs second.
     pub to: String,
-    /// Whether the edge was derived from managed paths instead of declared in the file.
+    /// Whether quorate added the edge automatically, from a managed directory to a path inside it.
     pub automatic: bool,
     /// Whether a change in `from` refreshes `to`.
     pub notify: bool,
@@ -188,7 +189,8 @@ impl Node {
         remarks
     }
 
-    /// Whether the resource is shown but not applied on this host.
+    /// True for a resource that this host does not apply: one that is only exported, or not yet
+    /// collected.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }

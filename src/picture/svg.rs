@@ -36,7 +36,7 @@ text { font: 12px ui-monospace, Menlo, Consolas, 'DejaVu Sans Mono', monospace; 
 .notify { stroke: #0969da; stroke-width: 2; }
 ";
 
-/// The states that have a colour.
+/// The resource states for which a box is drawn in a colour.
 const COLOURED: [&str; 6] = ["ok", "failed", "blocked", "running", "pending", "would-change"];
 
 /// The box of a resource, with its position and size.

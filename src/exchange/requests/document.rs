@@ -18,9 +18,10 @@ use crate::spec::HostSelector;
 /// The exports of all hosts, and the properties of these hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ExportsDocument {
-    /// The exports, sorted by address and without duplicates.
+    /// The exports, without duplicates. They are sorted by channel, kind, exporting host and name.
     pub exports: Vec<Arc<Export>>,
-    /// The known properties of hosts.
+    /// The labels and status of each host that the document describes, such as whether the host is
+    /// decommissioned.
     pub hosts: BTreeMap<HostName, HostInfo>,
 }
 
@@ -55,7 +56,8 @@ struct One {
     fields: serde_json::Map<String, Json>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unreadable: Option<String>,
-    /// The names of the sealed fields and of the hosts that can read them.
+    /// Set if the export has sealed (encrypted) fields. Lists these fields, and the hosts that can
+    /// decrypt them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed: Option<Names>,
 }

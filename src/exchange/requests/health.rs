@@ -1,5 +1,6 @@
-//! Decides which messages about exports mark the agent's health as degraded. The decision depends
-//! on the message code at the start, such as `XC05`. These codes are part of quorate's interface.
+//! Decides whether a message about an export makes the agent report its health as degraded. The
+//! decision depends on the code that starts the message, such as `XC05`. These codes are part of
+//! quorate's interface.
 
 /// Whether the message reports a missing resource: an export that is not applied, or an export of
 /// this host that is not published. Exports that a policy or a rule excludes do not count as

@@ -34,8 +34,8 @@ pub struct Row {
     pub name: String,
     /// The hosts that may collect the export.
     pub to: Vec<String>,
-    /// The conditions on host labels, in the format of the store. Set only if the export selects
-    /// hosts by their labels.
+    /// The labels that a host needs in order to collect the export, as the same JSON as in the
+    /// export's record. `None` unless the export selects hosts by their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_labels: Option<Json>,
     /// The export's lifetime: `session`, `permanent` or a duration.
@@ -90,11 +90,12 @@ impl Row {
 pub struct StoredSite {
     /// The export records, possibly of one channel or kind only.
     pub records: Snapshot,
-    /// The publisher records of all hosts.
+    /// One record per exporting host, with a summary of that host's exports.
     pub publishers: Snapshot,
     /// The presence records of all hosts.
     pub presences: Snapshot,
-    /// The operators' records about hosts.
+    /// The settings that operators have given each host: its labels, and whether it is
+    /// decommissioned.
     pub hosts: Snapshot,
     /// The policy, if there is one.
     pub policy: Snapshot,
@@ -200,17 +201,17 @@ pub fn hosts(parts: &StoredSite) -> Vec<HostRow> {
 /// Which records are listed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ListFilter<'a> {
-    /// Only records of this host.
+    /// Only records that the given host has exported.
     pub from: Option<&'a HostName>,
     /// Only records of this kind.
     pub kind: Option<&'a str>,
     /// Only records with this name.
     pub name: Option<&'a str>,
-    /// Whether to include the fields.
+    /// Whether each listed record also shows the fields of the exported resource.
     pub in_full: bool,
 }
 
-/// The records, sorted by host, kind and name.
+/// Lists the export records that match `wanted`, sorted by host, kind and name.
 pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
     let ListFilter { from, kind, name, in_full } = wanted;
     let hosts = Hosts::of(parts);
@@ -276,7 +277,8 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
     Listing { revision: parts.records.revision, rows }
 }
 
-/// The hosts that may collect an export, as texts.
+/// Describes for the user which hosts may collect an export. Returns either host names, or label
+/// conditions such as `role=web`.
 pub fn to(to: &HostSelector) -> Vec<String> {
     match to {
         HostSelector::Names(names) => names.clone(),

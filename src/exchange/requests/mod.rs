@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 
 use self::listing::Row;
 
-/// A request. Each is answered once, within [`PATIENCE`].
+/// A request to the agent. The agent answers it once, and may take up to [`PATIENCE`] (one minute).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
@@ -45,7 +45,7 @@ pub enum Request {
     },
     /// Lists records in the store.
     Exports {
-        /// Only records of this host.
+        /// Only records that the host with this name has exported.
         from: Option<String>,
         /// Only records of this channel.
         channel: Option<String>,
@@ -53,7 +53,7 @@ pub enum Request {
         kind: Option<String>,
         /// Only records with this name.
         name: Option<String>,
-        /// Whether to include the fields.
+        /// Whether each listed record also shows the fields of the exported resource.
         in_full: bool,
     },
     /// Locks a host out: decommissions it and revokes its certificates.
@@ -83,7 +83,7 @@ pub enum Answer {
     Hosts(Vec<HostRow>),
     /// The policy.
     Policy(PolicyView),
-    /// Records, sorted by address.
+    /// The requested export records, sorted by host, kind and name.
     Exports(Listing),
     /// The state of etcd authentication.
     Auth(AuthRow),
@@ -129,7 +129,7 @@ pub struct PolicyView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AuthVerb {
-    /// Shows the current state.
+    /// Shows the current state of etcd authentication.
     Status,
     /// Enables authentication. If it is already enabled, updates the permissions of all hosts.
     Enable {
@@ -141,7 +141,7 @@ pub enum AuthVerb {
     Disable,
     /// Revokes the certificates of a machine that runs `quorate deploy` but has no agent.
     Revoke {
-        /// The name of the machine.
+        /// The name of the machine whose certificates are revoked.
         name: String,
     },
 }
@@ -164,7 +164,7 @@ pub struct AuthRow {
     /// The machines that have no agent but may run `quorate deploy`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deployers: Vec<String>,
-    /// Why the answering host cannot change authentication.
+    /// The reason why this agent cannot enable or disable etcd authentication. `None` if it can.
     pub obstacle: Option<String>,
     /// The paths of the operator's certificate and private key.
     pub certificate: Vec<String>,

@@ -13,9 +13,9 @@ use crate::exchange::records::{keys, record};
 use crate::ident::HostName;
 use crate::store::{Compare, Entry, Op};
 
-/// Finds the bodies that a purge must keep for `host`, and returns their digests. A body holds the
-/// fields of an export that is too large for a single record. The parameter `gone` holds the keys
-/// of the purged records.
+/// Finds the data that the remaining exports of `host` still need after a purge. A large export
+/// stores its fields outside its record, in a "body". This function returns the digests of the
+/// bodies to keep. The parameter `gone` holds the keys of the purged records.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)

@@ -14,7 +14,7 @@ use crate::exchange::{Content, Export};
 pub struct Wanting(pub(in crate::exchange) Arc<dyn Fn(&Export) -> bool + Send + Sync>);
 
 impl Wanting {
-    /// Wraps this function.
+    /// Creates a `Wanting` that calls `wants` to decide about each export.
     pub fn new(wants: impl Fn(&Export) -> bool + Send + Sync + 'static) -> Self {
         Wanting(Arc::new(wants))
     }
@@ -26,7 +26,8 @@ impl fmt::Debug for Wanting {
     }
 }
 
-/// The bodies that this host has fetched.
+/// A cache for the fields of large exports. These fields are stored outside the export's record, in
+/// a "body", which this host fetches separately.
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
     pub(super) wanting: Option<Wanting>,
@@ -54,13 +55,13 @@ impl Bodies {
         known
     }
 
-    /// Stores a fetched body, or the reason why it cannot be fetched.
+    /// Caches the result of fetching the body with this digest: an export's fields, or an error.
     pub(super) fn keep(&mut self, digest: &str, content: Content) {
         self.fetched.insert(digest.to_owned(), content);
     }
 
-    /// Drops the fetched fields that no record uses any more. The parameter `named` gives the
-    /// digests that are still in use.
+    /// Removes unused bodies from the cache. A body stays only if its digest is in `named`, which
+    /// lists the digests that export records still refer to.
     pub(super) fn forget<'a>(&mut self, named: impl Iterator<Item = &'a str>) {
         if self.fetched.is_empty() {
             return;

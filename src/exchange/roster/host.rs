@@ -24,8 +24,8 @@ pub(super) struct StoredRecord {
     pub(super) body: Option<Body>,
     /// The names of the sealed (encrypted) fields, and the hosts that can decrypt these fields.
     pub(super) seal: Option<Seal>,
-    /// Whether this host still has to fetch the export's separately stored fields. False if the
-    /// host does not need them.
+    /// Whether the local agent still has to fetch the export's fields, which a large export stores
+    /// outside its record. False if the agent does not need them.
     pub(super) waits: bool,
 }
 
@@ -48,12 +48,14 @@ struct Total {
 #[derive(Debug, Default)]
 pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
-    /// The records whose fields are stored separately, in a body.
+    /// The large exports, whose fields are stored outside their records.
     pub(super) apart: BTreeSet<Address>,
-    /// The number of records whose separately stored fields still have to be fetched.
+    /// The number of large exports that still lack their fields. The local agent fetches such
+    /// fields separately from the export's record.
     waiting: usize,
     totals: BTreeMap<String, Total>,
-    /// The number of records for each generation (version number of the host's export set).
+    /// Maps each generation to its number of records. A generation is a version number of the
+    /// host's export set.
     generations: BTreeMap<u64, usize>,
     /// The exports that have changed in [`Self::records`], but have not been copied to
     /// [`Self::settled`] yet.
@@ -62,8 +64,9 @@ pub(super) struct Host {
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
-    /// The lease for each export lifetime. A lifetime is the number of seconds for which exports
-    /// stay live after the host has stopped.
+    /// The etcd leases that keep exports from expiring after the host has stopped. An export can
+    /// ask to outlive its host by some seconds. The map has one lease for each such number of
+    /// seconds.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether the store has the key `h/HOST`, which holds operator settings such as the host's
     /// labels.
@@ -72,7 +75,8 @@ pub(super) struct Host {
     /// If true, the records that have arrived so far count as complete, even if they do not match
     /// the host's checksums. The flag is cleared when a record changes.
     pub(super) accepted: bool,
-    /// Whether the host's latest exports have arrived completely. See [`Self::is_complete`].
+    /// Whether the local agent has received all of the host's latest exports. See
+    /// [`Self::is_complete`].
     pub(super) whole: bool,
     /// The state of the host, such as whether it was online, when [`Self::settle`] last ran. If the
     /// state has changed since then, any of the host's exports may have expired or come back.
@@ -82,7 +86,8 @@ pub(super) struct Host {
     pub(super) counted: Option<Sum>,
 }
 
-/// Facts about a host. They decide which of the host's exports are live (not expired).
+/// The part of an exporting host's state that decides which of its exports are live (not expired).
+/// An example is whether the host is online.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shown {
     session: bool,
@@ -139,14 +144,15 @@ impl Host {
         }
     }
 
-    /// Stops using this host's exports whose topic (channel and kind) is not in `slots`.
+    /// Forgets the exports in topics that the local agent no longer watches. The parameter `slots`
+    /// lists the topics (pairs of channel and kind) that are still watched.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.slot()));
         self.dirty.retain(|address| slots.contains(&address.slot()));
     }
 
-    /// Switches to the host's latest exports, if they have arrived completely. Returns the
-    /// addresses of all exports that may have appeared, changed or expired.
+    /// Replaces the exports in use by the host's latest exports, once all of those have been
+    /// received. Returns the addresses of all exports that may have appeared, changed or expired.
     pub(super) fn settle(&mut self, followed: Option<&BTreeSet<ExportTopic>>) -> BTreeSet<Address> {
         let mut affected = BTreeSet::new();
         self.whole = self.is_complete(followed);
@@ -212,8 +218,10 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// A checksum that identifies the version and state of this host's exports. [`Summary`] adds up
-    /// these checksums for all hosts. `None` if the host has published no summary of its exports.
+    /// A checksum that agents compare to check that they have the same view of the host `name`. It
+    /// covers the store revision of the host's export summary, whether the host is online and in
+    /// service, and whether all its exports have arrived. [`Summary`] adds up these checksums for
+    /// all hosts. `None` if the host has published no export summary.
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
         let live = self.session_is_live() && !self.decommissioned;
@@ -274,7 +282,7 @@ impl From<&StoredRecord> for OwnRecord {
 pub(super) struct Summary {
     /// The hosts that are online, sorted by name.
     pub(super) present: Arc<Vec<HostName>>,
-    /// The hosts whose records do not match their checksums.
+    /// The hosts whose latest exports have not all arrived yet.
     pub(super) open: BTreeSet<HostName>,
     /// The hosts with at least one large export. The fields of such an export are stored outside
     /// its record.

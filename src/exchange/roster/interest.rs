@@ -1,6 +1,6 @@
-//! Finds out which exports a host's rules may select. The host watches only those exports. Fields
-//! that are too large for an export's record are stored separately. The host fetches them only if a
-//! rule may need them.
+//! Decides which exports a host needs, based on its collect rules. The host watches only the
+//! exports that these rules could select. A large export stores its fields outside its record. The
+//! host fetches such fields only if a rule may need them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Interest {
 }
 
 impl Interest {
-    /// Keeps the rules that apply on the host `me`.
+    /// Creates the `Interest` of the host `me`. Rules that apply only to other hosts are left out.
     pub fn of(rules: &[CollectRule], me: ThisHost) -> Self {
         let here = |rule: &&CollectRule| match rule {
             CollectRule::Legacy { .. } => true,
@@ -31,7 +31,7 @@ impl Interest {
         Interest { rules: rules.iter().filter(here).cloned().collect(), me }
     }
 
-    /// The topics of all exports that a rule may select.
+    /// The topics (pairs of channel and kind) that the host must watch for its collect rules.
     pub fn slots(&self) -> BTreeSet<ExportTopic> {
         let mut slots = BTreeSet::new();
         for rule in &*self.rules {

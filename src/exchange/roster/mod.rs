@@ -37,7 +37,7 @@ use self::changes::ListChanges;
 pub struct Present {
     /// The decoded record, or `None` if the format is invalid or unknown.
     pub presence: Option<Presence>,
-    /// The store revision of the last change.
+    /// The store revision at which the presence record was last written.
     pub revision: i64,
     /// The lease that the record is attached to.
     pub lease: Option<LeaseId>,
@@ -111,9 +111,9 @@ impl Roster {
         self.settle() || fewer
     }
 
-    /// The hosts whose records do not match the published checksums. Each host comes with a flag,
-    /// which is true if the host is online. An online host is still writing its records, or will
-    /// repair them. The records of an offline host stay incomplete.
+    /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag, which
+    /// is true if the host is online. An online host is still writing its records, or will repair
+    /// them. The records of an offline host stay incomplete.
     pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
         let open = self.summary.open.iter();
         open.map(|name| (name, self.hosts.get(name).is_some_and(|host| host.present.is_some())))
@@ -131,8 +131,8 @@ impl Roster {
         self.settle()
     }
 
-    /// Accepts the records of a host even if they do not match its checksums. Returns whether the
-    /// live exports have changed.
+    /// Treats the records received from the host `name` as complete, even if they do not match the
+    /// checksums which that host published. Returns whether the live exports have changed.
     pub fn accept(&mut self, name: &HostName) -> bool {
         if let Some(host) = self.hosts.get_mut(name) {
             host.accepted = true;
@@ -141,8 +141,9 @@ impl Roster {
         self.settle()
     }
 
-    /// Sets which bodies this host needs. A body holds the fields of an export that is too large
-    /// for a single record. Returns whether the live exports have changed.
+    /// Chooses the large exports whose fields this host fetches. Such fields are stored outside the
+    /// export's record, and are fetched only if `wanting` accepts the export. Returns whether the
+    /// live exports have changed.
     pub fn want(&mut self, wanting: Wanting) -> bool {
         self.bodies.wanting = Some(wanting);
         let apart: Vec<Address> = self.apart().map(|(address, _)| address).collect();
@@ -169,8 +170,8 @@ impl Roster {
         named.collect()
     }
 
-    /// Stores a fetched body, or the reason why it cannot be fetched. Returns whether the live
-    /// exports have changed.
+    /// Stores the result of fetching the fields of a large export: the fields, or an error. Returns
+    /// whether the live exports have changed.
     pub fn fetched(&mut self, digest: &str, content: Content) -> bool {
         self.bodies.keep(digest, content);
         let with_it: Vec<(Address, StoredRecord)> = self
@@ -186,14 +187,14 @@ impl Roster {
         self.settle()
     }
 
-    /// All records whose fields are stored separately, in a body.
+    /// The records of all large exports. Such an export stores its fields outside its record.
     fn apart(&self) -> impl Iterator<Item = (Address, &StoredRecord)> {
         let hosts = self.summary.apart.iter().filter_map(|name| self.hosts.get(name));
         let all = hosts.flat_map(|host| host.apart.iter().map(move |at| (host, at)));
         all.filter_map(|(host, address)| Some((address.clone(), host.records.get(address)?)))
     }
 
-    /// All live exports, sorted by address.
+    /// All live exports, sorted by channel, kind, exporting host and name.
     pub fn exports(&self) -> Exports {
         Arc::new(self.live.values().cloned().collect())
     }
@@ -204,7 +205,8 @@ impl Roster {
         self.behind.catch_up(exports, &self.live);
     }
 
-    /// The data of `host` in the store: its exports, and its summary of them.
+    /// The data that `host` has published in the store, including its export records and the record
+    /// that summarizes them.
     pub fn own(&self, host: &HostName) -> StoredExports {
         let Some(known) = self.hosts.get(host) else { return StoredExports::default() };
         StoredExports {
@@ -234,8 +236,8 @@ impl Roster {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// The leases of `host`, one for each lifetime that its exports use. A lifetime is the number
-    /// of seconds for which exports stay live after the host has stopped.
+    /// The etcd leases that keep the exports of `host` from expiring after that host has stopped.
+    /// The key of the map is the number of seconds by which an export outlives the host.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }

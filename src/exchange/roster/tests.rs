@@ -244,8 +244,8 @@ proptest! {
         let mut read = Roster::default();
         read.replace("", snapshot);
         prop_assert_eq!(settled(&played), settled(&read));
-        // The roster updates these values incrementally. Compare them with the values of a second
-        // roster, which has read everything at once.
+        // The roster `played` has computed its digest and host lists incrementally. They must equal
+        // those of the roster `read`, which has read everything at once.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
         prop_assert!(played.incomplete().eq(read.incomplete()));

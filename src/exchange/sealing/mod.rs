@@ -36,7 +36,7 @@ const PAD: usize = 256;
 /// The format version of published keys.
 const VERSION: u64 = 1;
 
-/// The public keys of all hosts, with the revision of each.
+/// The public keys of all hosts. Each key comes with the store revision at which it was written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Keys(BTreeMap<HostName, (PublicKey, i64)>);
 
@@ -60,15 +60,15 @@ pub fn decode(bytes: &[u8]) -> Option<PublicKey> {
 }
 
 impl Keys {
-    /// The keys in this snapshot.
+    /// Reads the hosts' public keys from a snapshot of the store.
     pub fn of(snapshot: Snapshot) -> Self {
         let mut keys = Keys::default();
         snapshot.entries.into_iter().for_each(|entry| keys.put(entry));
         keys
     }
 
-    /// Keeps only the key of this host. This is needed because reading the store by prefix can also
-    /// return the keys of other hosts: the prefix for `web1` matches `web10` too.
+    /// Drops all public keys except the one of `host`. This is needed because reading the store by
+    /// prefix can also return the keys of other hosts: the prefix for `web1` matches `web10` too.
     #[must_use]
     pub fn only(mut self, host: &HostName) -> Self {
         self.0.retain(|name, _| name == host);
@@ -104,7 +104,7 @@ impl Keys {
     }
 }
 
-/// Seals the fields of one exporting host.
+/// Seals (encrypts) the secret fields in the exports of one host.
 #[derive(Clone, Copy, Debug)]
 pub struct Sealer<'a> {
     /// The exporting host.
@@ -196,7 +196,7 @@ impl Sealer<'_> {
     }
 }
 
-/// An export without these fields.
+/// Returns a copy of `export` without the fields listed in `names`.
 fn without(export: &WantedExport, names: &BTreeSet<String>) -> WantedExport {
     let mut open = export.clone();
     open.fields.retain(|name, _| !names.contains(name));
@@ -216,8 +216,8 @@ fn bound(address: &Address, open: &Fields, names: &BTreeSet<String>, about: Abou
         .expect("texts are JSON")
 }
 
-/// Decrypts the sealed fields of an export for this host. Returns all fields, or the reason why the
-/// host cannot decrypt them.
+/// Decrypts the sealed fields of an export with this host's private key. Returns all fields, or the
+/// reason why the host cannot decrypt them.
 pub fn open(
     export: &Export,
     sealed: &Sealed,

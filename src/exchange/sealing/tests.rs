@@ -22,7 +22,7 @@ fn key(seed: u8) -> PrivateKey {
     PrivateKey::parse(&format!("x25519-seed:{}", format!("{seed:02x}").repeat(32))).unwrap()
 }
 
-/// lb1 has key 1 and lb2 has key 2. web1 seals with key 9.
+/// The public keys of the two test recipients: `key(1)` for the host `lb1`, and `key(2)` for `lb2`.
 fn keys() -> Keys {
     let entry = |name: &str, seed| Entry {
         key: keys::seal_key(&host(name)),
@@ -53,7 +53,7 @@ fn sealed(export: &WantedExport) -> WantedExport {
     Sealer { host: &from, key: &key, keys: &keys, since: None }.seal(export)
 }
 
-/// The export of web1, in the form that collecting hosts read.
+/// Encodes a sealed export as a record and decodes it again, as a collecting host would.
 fn published(export: &WantedExport) -> Decoded {
     let Sealing::Done(seal) = &export.sealing else { panic!("{:?}", export.sealing) };
     let record = Record {

@@ -15,10 +15,10 @@ use crate::store::{Change, Entry, PREFIX, Snapshot};
 pub const LABEL_MAX: usize = 128;
 /// How many labels a host may have.
 pub const LABELS_MAX: usize = 64;
-/// The format version of the records.
+/// The format version of a [`HostRecord`] and of a [`CachedSite`].
 const VERSION: u64 = 1;
 
-/// The prefix of the operators' records about hosts.
+/// The key prefix in the store for the settings that operators give to hosts, such as labels.
 pub fn hosts_prefix() -> String {
     format!("{PREFIX}h/")
 }
@@ -28,13 +28,13 @@ pub fn host_key(host: &HostName) -> String {
     format!("{PREFIX}h/{}", encode_segment(host.as_str()))
 }
 
-/// The host that a key belongs to.
+/// Extracts the host name from a store key that [`host_key`] has built.
 pub fn host_of(key: &str) -> Option<HostName> {
     let segment = key.strip_prefix(PREFIX)?.strip_prefix("h/")?;
     HostName::parse(&decode_segment(segment)?).ok()
 }
 
-/// The operators' record about one host.
+/// The settings that operators have given one host, as saved in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
     v: u64,
@@ -115,7 +115,8 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster-wide settings from the operators. Contains only what this host has read so far.
+/// The export policy and the host settings that administrators have set for the whole cluster.
+/// Contains only what this host has read from the store so far.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Site {
     /// Whether all settings were read at least once. Before that, this host neither collects nor
@@ -123,7 +124,7 @@ pub struct Site {
     pub complete: bool,
     /// The policy on exports.
     pub policy: Policy,
-    /// The properties of hosts.
+    /// The labels and status of each host, such as whether the host is decommissioned.
     pub hosts: BTreeMap<HostName, HostInfo>,
     /// The store revision at which etcd began to authenticate all writers. `None` if authentication
     /// is off.
@@ -165,15 +166,15 @@ struct CachedSite {
 }
 
 impl SiteRecords {
-    /// Encodes the records for the copy on disk. Returns `None` until all of them have been read
-    /// from the store.
+    /// Encodes the records so that the agent can save them on disk. Returns `None` until all of
+    /// them have been read from the store.
     pub fn keep(&self) -> Option<Vec<u8>> {
         if !(self.hosts && self.policy) {
             return None;
         }
         let entry = |entry: &Entry| {
-            // The copy is JSON, so bytes that are not UTF-8 are replaced. Values that quorate has
-            // written are always UTF-8.
+            // JSON strings must be valid UTF-8, so invalid bytes are replaced. Values that quorate
+            // has written are always UTF-8.
             let value = String::from_utf8_lossy(&entry.value).into_owned();
             (entry.key.clone(), value, entry.revision)
         };
@@ -181,8 +182,8 @@ impl SiteRecords {
         serde_json::to_vec(&kept).ok()
     }
 
-    /// Decodes the on-disk copy, as encoded by [`Self::keep`]. The result is empty if the copy
-    /// cannot be read.
+    /// Restores the records from bytes that [`Self::keep`] encoded for saving on disk. If the bytes
+    /// cannot be decoded, the result has no records.
     pub fn of_kept(bytes: &[u8]) -> Self {
         match serde_json::from_slice::<CachedSite>(bytes) {
             Ok(kept) if kept.v == VERSION => {
@@ -205,7 +206,7 @@ impl SiteRecords {
         self.policy |= prefix == policy::key();
     }
 
-    /// Applies changes of the store.
+    /// Updates the records with changes that were read from the store.
     pub fn apply(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
@@ -215,7 +216,8 @@ impl SiteRecords {
         }
     }
 
-    /// The settings in these records.
+    /// Decodes the records into a [`Site`], which holds the export policy and the settings of each
+    /// host.
     pub fn grants(&self) -> Site {
         let policy = self.entries.get(&policy::key());
         let host = |(key, entry): (&String, &Entry)| {

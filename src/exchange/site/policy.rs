@@ -19,7 +19,7 @@ pub const RULES_MAX: usize = 256;
 /// The format version of the policy in the store.
 const VERSION: u64 = 1;
 
-/// The export policy of a site.
+/// The cluster-wide policy that decides what each host may export.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum Policy {
     /// There is no policy. Every host may export everything except powerful kinds such as `exec`.
@@ -42,7 +42,7 @@ pub enum Ruling {
     Silent,
 }
 
-/// The key of the policy.
+/// The key under which the store holds the export policy.
 pub fn key() -> String {
     format!("{PREFIX}p/exports")
 }

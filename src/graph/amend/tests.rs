@@ -1,4 +1,5 @@
-//! An amended graph must be equal to a graph that was compiled completely.
+//! Tests that updating single resources of a graph gives the same result as compiling the whole
+//! graph from scratch.
 
 use std::collections::BTreeMap;
 

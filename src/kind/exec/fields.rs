@@ -166,7 +166,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     })
 }
 
-/// The command itself: program, arguments and directory.
+/// Reads the main command (`cmd`) of an `exec`: its program, arguments and working directory.
 fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     let cmd = reader.text("cmd").unwrap_or(id.name());
     let cwd = reader.absolute("cwd");

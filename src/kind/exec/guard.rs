@@ -18,7 +18,8 @@ pub(super) struct Equals {
 }
 
 impl Equals {
-    /// Whether `ifcmd` printed one of these texts. A final line break is ignored.
+    /// Whether the output of `ifcmd` equals the text in the field `output` or `stdout`. A final
+    /// line break is ignored.
     fn matches(&self, ended: &Ended) -> bool {
         let same = |wanted: &Option<String>, printed: Option<&str>| match (wanted, printed) {
             (Some(wanted), Some(printed)) => {

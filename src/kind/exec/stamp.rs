@@ -25,8 +25,8 @@ pub(super) fn look(paths: &[PathBuf]) -> Result<Times, String> {
     paths.iter().map(time).collect()
 }
 
-/// The modification times at the last run. Empty if there was no run or the stored times are
-/// damaged.
+/// Loads the modification times that the files in `mtimes` had when the command last succeeded. The
+/// result is empty if no times were saved, or if the saved times are damaged.
 pub(super) fn load(note: &Path) -> Result<Times, String> {
     let text = match std::fs::read(note) {
         Ok(text) => text,

@@ -45,7 +45,8 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     doubts
 }
 
-/// Finds the command's first word that contains shell syntax, such as `|` or `~`.
+/// Searches the arguments of `command` for shell syntax, such as `|` or `~`. Returns the first such
+/// argument.
 fn for_a_shell(command: &str) -> Option<&str> {
     const SIGNS: [&str; 12] =
         [">", ">>", "<", "<<", "|", "||", "&&", "&", "2>", "2>&1", "&>", "2>>"];

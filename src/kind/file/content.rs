@@ -180,8 +180,9 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
     for fragment in fragments {
         if fragment.directory {
             for path in files_in(&fragment.path)? {
-                // Follow only trusted symbolic links. Otherwise, a user who can write to this
-                // directory could link to files that only the agent can read.
+                // Follow a symbolic link only if no other user could have created it. Otherwise, a
+                // user who can write to this directory could link to files that only the agent can
+                // read.
                 let opened = directory::file(&path);
                 add(&path, opened.and_then(|file| file.metadata().map(|found| (file, found))))?;
             }

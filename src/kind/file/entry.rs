@@ -103,13 +103,14 @@ pub(in crate::kind) struct DirEntry<'a> {
 }
 
 impl<'a> DirEntry<'a> {
-    /// The entry that an opened path refers to.
+    /// The directory entry that `way` names. It borrows the directory handle and file name of
+    /// `way`.
     pub(in crate::kind) fn of(way: &'a OpenDirectory<'_>) -> Self {
         DirEntry { dir: way.dir(), name: way.name() }
     }
 
-    /// The entry `name` in the open directory `dir`. The entry stays valid even if the directory is
-    /// moved.
+    /// The entry called `name` in the open directory `dir`. The entry stays valid even if the
+    /// directory is moved.
     pub(in crate::kind) fn within(dir: BorrowedFd<'a>, name: &'a Path) -> Self {
         DirEntry { dir, name }
     }
@@ -355,8 +356,8 @@ fn stuck(what: &str, same: bool) -> io::Result<()> {
     )))
 }
 
-/// Copies the rest of `from`, and fails unless the rest is exactly `bytes` long. Holes in a sparse
-/// file are preserved.
+/// Copies `from` from its current position to its end. Fails unless that part is exactly `bytes`
+/// long. Holes in a sparse file are preserved.
 fn pour(from: &mut File, to: &mut File, bytes: u64, cancel: &CancellationToken) -> io::Result<()> {
     let about = from.metadata()?;
     let has_holes = about.is_file() && about.blocks() * BLOCK < about.len();
@@ -389,7 +390,7 @@ fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     let start = file.stream_position()?;
     let end = start + left;
     let seek = |to| match rustix::fs::seek(&*file, to) {
-        // There is no data after the hole.
+        // `ENXIO` means that the file has no more data after `start`.
         Err(rustix::io::Errno::NXIO) => Ok(end),
         found => found.map(|found| found.min(end)),
     };

@@ -11,7 +11,8 @@ use super::plan::{Body, Declared, Fragment, State, Wanted};
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
-/// The path and its wanted state.
+/// Validates the fields of a `file` resource. Returns the path that the resource manages, and the
+/// state that this path should have.
 pub(super) fn wanted(
     id: &ResourceId,
     fields: &Fields,
@@ -67,7 +68,7 @@ pub(super) fn wanted(
     Ok((path, wanted))
 }
 
-/// The managed path, whether it is a directory, and its wanted state.
+/// The facts about a `file` resource's own path that are needed to validate its other fields.
 struct Spot<'a> {
     path: &'a Path,
     directory: bool,
@@ -261,7 +262,8 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
     Some(PathBuf::from(source))
 }
 
-/// The path of the template.
+/// Validates the field `template`, and adds any mistakes to `errors`. Returns the template's path,
+/// or `None` if the field is absent.
 fn check_template(
     fields: &Fields,
     spot: &Spot<'_>,

@@ -11,7 +11,7 @@ use crate::ident::HostName;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph};
 
-/// The settings and services for one run.
+/// The settings and shared handles that one run of a `file` resource needs.
 pub(super) struct Job<'a> {
     pub(super) apply: bool,
     /// The name of this host.
@@ -21,7 +21,7 @@ pub(super) struct Job<'a> {
     pub(super) managed: &'a PathsInGraph,
     pub(super) mover: &'a MoveAnnouncer,
     pub(super) ways: &'a OpenDirectories,
-    /// The directory that all paths of this run must stay inside.
+    /// If set, this run may only manage paths inside this directory.
     pub(super) within: Option<&'a Path>,
     /// The agent's state directory.
     pub(super) state_dir: &'a Path,

@@ -150,8 +150,8 @@ fn lexically_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf
         .collect()
 }
 
-/// Like [`lexically_below`], but also includes paths that lead into the directory through symbolic
-/// links.
+/// The paths below the directory `path` that other resources manage. Unlike [`lexically_below`],
+/// this includes paths that lead into the directory through symbolic links.
 pub(super) fn managed_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     let mut all = lexically_below(path, managed);
     let Ok(real) = fs::canonicalize(path) else { return all };

@@ -152,8 +152,8 @@ fn inputs(fields: &Fields) -> &'static [&'static str] {
     }
 }
 
-/// The fields that undo a `file`: the same path with `state: absent`. A directory is removed only
-/// if it is empty.
+/// Returns the fields of a resource that removes this `file` again: the same path with
+/// `state: absent`. A directory is removed only if it is empty.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let places = ["path", "dirname", "basename"];
     let mut inverse = fields.clone();

@@ -68,8 +68,8 @@ fn base_part(path: &str) -> String {
     if path.ends_with('/') { format!("{base}/") } else { base.to_owned() }
 }
 
-/// Everything before the last part, with its slash. Empty for the root directory and for a bare
-/// name.
+/// The directory part of `path`, with a trailing slash: `/etc/` for `/etc/hosts`. Empty for the
+/// root directory and for a bare name.
 fn directory_part(path: &str) -> String {
     let clean = clean(path);
     match clean.rfind('/') {

@@ -58,12 +58,12 @@ pub(super) enum Body {
 pub(super) struct Declared(Fields);
 
 impl Declared {
-    /// The `content` field, if there is one.
+    /// Wraps the fields of a resource. Returns `None` if they do not include `content`.
     pub(super) fn of(fields: &Fields) -> Option<Self> {
         str_field(fields, "content").map(|_| Declared(fields.clone()))
     }
 
-    /// The whole content.
+    /// The value of the field `content`, as bytes.
     pub(super) fn bytes(&self) -> &[u8] {
         str_field(&self.0, "content").unwrap_or_default().as_bytes()
     }
@@ -121,7 +121,7 @@ impl Wanted {
 enum Form {
     Directory,
     Link,
-    /// A file with a known content.
+    /// A file whose content the resource specifies.
     File,
     /// A file with any content.
     AnyFile,
@@ -193,7 +193,7 @@ pub(super) enum Action {
         rights: Rights,
         new: bool,
     },
-    /// Replaces the existing object by a link.
+    /// Creates a symbolic link. If `new` is false, the link replaces what is at the path now.
     MakeLink {
         ids: Ids,
         new: bool,
@@ -210,7 +210,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// Whether the step only removes the existing object.
+    /// Whether this action only removes the file or directory at the path.
     pub(super) fn removes(&self) -> bool {
         matches!(self, Action::RemoveFile | Action::RemoveDirectory | Action::RemoveTree)
     }
@@ -382,8 +382,8 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Iterates over the steps as pairs `(removal, step)`. If a removal comes directly before a step,
-/// the two share one pair. In all other pairs, `removal` is `None`.
+/// Groups each step with the removal that makes room for it, as pairs `(removal, step)`. If no
+/// removal comes directly before a step, `removal` is `None`.
 ///
 /// For example, replacing a directory by a file gives one pair: remove the directory, and write the
 /// file. The caller can thus delay the removal until the new file is completely written.
@@ -400,8 +400,8 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
-        // After an earlier step, say `file created`. A plain `removed, created` would not say what
-        // was created.
+        // If this is not the first action, write `file created` instead of `created`. The message
+        // `removed, created` would not show what was created.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }

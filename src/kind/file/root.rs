@@ -20,7 +20,7 @@ use super::entry::{DirEntry, EntryKind};
 use crate::kind::directory;
 use crate::kind::directory::{TEMPORARY, passage};
 
-/// The highest number of entries in a tree. Each entry needs memory during a run.
+/// The limit on the number of entries in a directory tree. Each entry needs memory during a run.
 pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;
 
 /// An open directory. The handle stays valid even if the directory is moved.
@@ -43,7 +43,7 @@ impl Root {
         Root::of(directory::directory(path)?)
     }
 
-    /// Uses a directory that is already open.
+    /// Creates a `Root` from the handle of a directory that is already open.
     pub(in crate::kind) fn of(top: OwnedFd) -> io::Result<Self> {
         let device = fstat(&top)?.st_dev;
         Ok(Root { top, device, last: None, stay: false })

@@ -16,7 +16,8 @@ use super::tree::Step;
 use crate::ident::ResourceId;
 use crate::kind::atomic_write::{reason, state_file, write_state};
 
-/// The list of protected files for one directory. The list is stored in the state directory.
+/// The list of files in one directory that `purge` must not remove yet. The list is stored in the
+/// state directory.
 pub(super) struct Spared {
     note: PathBuf,
     directory: PathBuf,

@@ -1,4 +1,4 @@
-//! Files and directories on a real file system, in temporary directories.
+//! Tests the kind `file` on a real file system. Each test works in a temporary directory.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -82,7 +82,7 @@ fn mode(path: &Path) -> u32 {
     fs::symlink_metadata(path).unwrap().mode() & 0o7777
 }
 
-/// The fields with mistakes.
+/// Builds a `file` resource, and returns the names of the fields that were rejected.
 fn mistakes(name: &str, fields: &[(&str, &str)]) -> Vec<&'static str> {
     let errors = build(name, fields).err().unwrap_or_default();
     errors.iter().map(|error| error.field.unwrap_or("-")).collect()

@@ -15,7 +15,7 @@ use super::plan::{Attributes, Ids, Rights, differences, kept};
 /// are never copied.
 pub(super) const COPIED_BITS: u32 = 0o777;
 
-/// The maximum number of steps that a message lists individually.
+/// The maximum number of changes that [`describe`] lists one by one. Beyond that, it gives counts.
 const NAMED_STEPS: usize = 4;
 
 /// The wanted type of an entry.
@@ -26,7 +26,7 @@ pub(super) enum Form {
     Link(PathBuf),
 }
 
-/// One wanted entry.
+/// A file, directory or link that should exist in the managed directory tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Want {
     pub(super) form: Form,
@@ -51,14 +51,14 @@ pub(super) enum Thing {
     Special,
 }
 
-/// One existing entry.
+/// The current state of one path in the managed directory tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) thing: Thing,
     pub(super) attributes: Attributes,
 }
 
-/// The changes that are allowed.
+/// The rules for changing a directory tree, such as which entries may be removed or replaced.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Terms {
     /// Whether unwanted entries are removed.

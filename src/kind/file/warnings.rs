@@ -51,7 +51,8 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     doubts
 }
 
-/// The common octal mode whose decimal form is `mode`, for example 0644 for 420.
+/// Detects a mode that was probably written in decimal, and returns it in octal: `420` gives
+/// `0644`. Only the modes in [`USUAL_MODES`] are detected.
 pub(super) fn meant_mode(mode: &str) -> Option<String> {
     let decimal = mode.parse::<u32>().ok().filter(|_| !mode.starts_with('0'))?;
     let as_octal = u32::from_str_radix(mode, 8).ok();

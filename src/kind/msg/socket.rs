@@ -14,7 +14,7 @@ pub(super) const JOURNAL: &str = "/run/systemd/journal/socket";
 /// The socket of syslog.
 pub(super) const SYSLOG: &str = "/dev/log";
 
-/// The program name in the messages.
+/// The program name under which messages appear in syslog and in the journal.
 const PROGRAM: &str = "quorate";
 
 /// The syslog facility `daemon`.
@@ -72,7 +72,7 @@ fn push(entry: &mut Vec<u8>, name: &str, value: &str) {
     entry.push(b'\n');
 }
 
-/// A syslog message in the local format, without time and host.
+/// Formats a message for the local syslog socket. The line has no timestamp and no host name.
 pub(super) fn syslog_line(message: &Message) -> Vec<u8> {
     let number = FACILITY * 8 + message.priority.0;
     let line = message.line().replace(['\n', '\0'], " ");

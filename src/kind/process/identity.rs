@@ -12,7 +12,8 @@ use nix::unistd::{Gid, Group, Uid, User};
 pub(super) struct Identity {
     pub(super) uid: Option<u32>,
     pub(super) gid: Option<u32>,
-    /// `HOME`, `USER` and `LOGNAME`. Many programs prefer these variables to the user database.
+    /// The values of `HOME`, `USER` and `LOGNAME` for the user that the process runs as. Many
+    /// programs prefer these variables to the user database.
     pub(super) variables: Vec<(&'static str, String)>,
 }
 
@@ -25,7 +26,8 @@ impl Identity {
     }
 }
 
-/// Whether a user may enter a directory with this owner, group and mode.
+/// Whether the user `uid` in the group `gid` may enter a directory. The tuple describes the
+/// directory.
 fn enters(uid: u32, gid: u32, (owner, group, mode): (u32, u32, u32)) -> bool {
     let shift = match (uid == owner, gid == group) {
         (true, _) => 6,

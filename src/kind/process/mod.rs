@@ -63,8 +63,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group to run as, by name or number. By default, the group of the user.
     pub group: Option<String>,
-    /// Has no effect, since messages never show arguments. The field remains for backward
-    /// compatibility.
+    /// Has no effect, and remains only for backward compatibility. Messages about a command never
+    /// show its arguments, whatever the value.
     pub terse: bool,
 }
 
@@ -149,7 +149,7 @@ impl Ended {
         Ended { code, signal, tail: tail.text(), ..Ended::default() }
     }
 
-    /// The result as one sentence for an error.
+    /// Describes how the command ended, as one sentence for an error message.
     pub(crate) fn describe(&self, line: &Line) -> String {
         let how = match (self.code, self.signal) {
             (Some(code), _) => format!("exited with code {code}"),

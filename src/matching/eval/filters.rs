@@ -60,7 +60,7 @@ const fn pipe(
 }
 
 impl Pipe {
-    /// The arguments of the filter, for messages.
+    /// Returns a sentence for error messages that says which arguments the filter takes.
     pub(crate) fn usage(&self) -> String {
         match self.takes {
             [] => format!("the filter `{}` takes no arguments", self.name),
@@ -71,7 +71,7 @@ impl Pipe {
     }
 }
 
-/// An argument as a text.
+/// Converts an optional argument of a filter to a string. Fails if the argument is a list or a map.
 fn text<'g>(given: &'g Option<Val<'_>>) -> Result<Option<Cow<'g, str>>, TemplateError> {
     given.as_ref().map(|one| scalar(one).map(written)).transpose()
 }
@@ -177,7 +177,7 @@ fn attribute<'v>(
     Ok(found)
 }
 
-/// Like [`attribute`], but a missing value is an error.
+/// Looks up the attribute `by` of an item. Unlike [`attribute`], fails if the attribute is missing.
 fn needed<'v>(run: &mut Run<'v>, item: &Val<'v>, by: &Option<Val<'v>>) -> Found<'v> {
     let found = attribute(run, item, by)?;
     let path = text(by)?.unwrap_or_default();

@@ -21,7 +21,8 @@ use super::TemplateError;
 use super::vars::{Exports, Map, Scalar, Val, Vars};
 use crate::spec::Value;
 
-/// How much work one evaluation may do. One unit is the work of copying or comparing one byte.
+/// The limit on the work for evaluating one template or expression. One unit is the work of copying
+/// or comparing one byte.
 const BUDGET: usize = 16 << 20;
 /// The cost of a step, and of each list item that is read or created.
 pub(super) const STEP: usize = 32;
@@ -51,7 +52,8 @@ pub(super) struct Run<'v> {
     named: Vec<(&'v str, Val<'v>)>,
     /// The text that the template has written so far.
     out: String,
-    /// Whether `out` is a path.
+    /// Whether the template renders a file path. If so, each inserted value must be a single path
+    /// segment.
     path: bool,
 }
 
@@ -295,7 +297,8 @@ impl<'v> Run<'v> {
         Ok(Val::Made(make().into()))
     }
 
-    /// Copies a value with its whole content, unless it is too large.
+    /// Makes a deep copy of `value` as an owned [`Value`]. Fails if the copy would exceed
+    /// [`RESULT_BYTES_MAX`].
     pub(super) fn kept(&mut self, value: &Val<'v>) -> Result<Value, TemplateError> {
         self.keep(value, &mut RESULT_BYTES_MAX.clone())
     }

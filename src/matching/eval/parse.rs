@@ -21,7 +21,7 @@ use crate::spec::Value;
 /// The maximum number of names, constants and operators in an expression. This limits the nesting
 /// depth.
 const TOKENS_MAX: usize = 256;
-/// The longest template, in bytes.
+/// The maximum allowed length of a template's source text, in bytes.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of statements `{% … %}` in a template. This limits the nesting depth.
 const STATEMENTS_MAX: usize = 128;
@@ -101,8 +101,8 @@ impl Op {
     }
 }
 
-/// Shows variable names and lookups such as `a.b` as written. Any other expression is shown as
-/// `(..)`.
+/// Prints a variable name or a lookup (`a.b`) in template syntax. Prints `(..)` for any other
+/// expression.
 impl fmt::Display for Expr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -35,7 +35,8 @@ impl Scene {
         self.cx.managed = PathsInGraph::new(move || paths);
     }
 
-    /// A source with a script, a directory, and a link.
+    /// Creates the directory `src` for tests to copy. It contains a file, a script, a link and
+    /// subdirectories.
     fn source(&self) {
         self.write("src/f", "one");
         self.write("src/sub/script", "#!/bin/sh\n");
