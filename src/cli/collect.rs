@@ -56,7 +56,7 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
     Explain(ExplainArgs),
-    /// Confirm that missing exports are really gone, so that this host stops applying them
+    /// Accept the loss of exports. Until you do, this host applies its saved copies of them
     Accept(AcceptArgs),
 }
 
@@ -74,8 +74,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Name of the collect rule whose exports have disappeared. Afterwards, the rule applies only
-    /// the remaining exports
+    /// Accept the loss of exports for this collect rule. The rule then applies only the exports
+    /// that are still in the store
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the exports that are in the store now, even if the store was replaced or holds older

@@ -31,18 +31,18 @@ JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 
 Keys of a resource:
   id          KIND[NAME]
-  kind, name  the two parts of the id
+  kind, name  kind and name of the resource
   standing    whether this host applies the resource (see below)
   exported    true if this host exports the resource
-  from        the hosts that export a collected resource
-  state       as in `quorate status`, or null if you pass a graph file
+  from        the hosts from which this resource was collected
+  state       current state, such as `ok`; null if you pass a graph file
 
 Values of `standing`:
   local      the resource comes from the graph file, and this host applies it
   collected  the resource comes from an export, and this host applies it
   hidden     this host exports the resource, but does not apply it
-  awaited    the resource appears only in an edge. It is meant for other hosts,
-             or has not been collected yet
+  awaited    an edge refers to the resource, but the resource is missing on this
+             host. It is meant for other hosts, or has not been collected yet
 
 Keys of an edge:
   from       id of the resource that runs first

@@ -38,11 +38,12 @@ const LIST_HELP: &str = "\
 Examples:
   quorate host list --json
 
-STATE is `present` if the host's agent is connected to the store, `gone` if it is not, or \
-`decommissioned`. After an agent has stopped, its host stays `present` for up to a minute. A \
-stopped host disappears from the list if it has no labels and no exports. Decommissioned hosts are \
-always listed. The JSON output has the keys `host`, `present`, `decommissioned`, `labels`, \
-`exports` and `sealable`. The last one is true if the host can receive encrypted exports.";
+STATE is `present` if the host's agent is connected to the store, and `gone` otherwise. A host \
+that was taken out of service is shown as `decommissioned`. After an agent has stopped, its host \
+stays `present` for up to a minute. A stopped host disappears from the list if it has no labels \
+and no exports. Decommissioned hosts are always listed. The JSON output has the keys `host`, \
+`present`, `decommissioned`, `labels`, `exports` and `sealable`. The key `sealable` is true if the \
+host can receive encrypted exports.";
 
 #[derive(Subcommand)]
 enum Verb {

@@ -20,8 +20,8 @@ If you stop the agent with SIGTERM, the host stays a member of the cluster. With
 the host leaves the cluster.
 
 QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
---log-format json, some log lines have the extra fields `resource`, `kind` and `run`. These fields \
-show which run of which resource logged the line.
+--log-format json, each line that a running resource logs has the fields `resource`, `kind` and \
+`run`. Lines from the same run of the resource have the same number in `run`.
 
 Examples:
   quorate run yaml site.yaml
@@ -269,7 +269,8 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// Exit when the host has converged. This option has no effect without --converger-timeout
+    /// Exit when the host has converged. Use this option together with --converger-timeout; both
+    /// names come from mgmt
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds

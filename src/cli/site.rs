@@ -17,7 +17,7 @@ Exit codes:
   0  done
   1  no agent answers, or another error occurred
   2  invalid command line
-  3  the request was rejected";
+  3  the agent rejected the command";
 
 /// A command that failed, with its exit code and message.
 pub(super) struct CommandError {

@@ -72,8 +72,8 @@ pub enum Refused {
     NewFormat(u64),
     /// An earlier deploy with the same content was rolled back.
     #[error(
-        "this directory has the same content as deploy {id}, which {} rolled back; fix the files, \
-         or pass --again to deploy it anyway",
+        "deploy {id} had the same content, and was rolled back by {}; fix the files, or pass \
+         --again to deploy it anyway",
         shown(by)
     )]
     RolledBack {

@@ -135,13 +135,13 @@ pub struct Semaphore {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SemaphoreError {
     /// The lock's name is empty, as in `:3`.
-    #[error("the lock has no name")]
+    #[error("a lock needs a name; write NAME or NAME:COUNT")]
     Empty,
     /// There is a number in place of the name.
     #[error("the name of a lock cannot be a number")]
     Number,
     /// In `NAME:COUNT`, the part after the colon is not a valid count, as in `db:0`.
-    #[error("the lock's size, after the last `:`, must be a whole number from 1 to 4294967295")]
+    #[error("in NAME:COUNT, COUNT must be a whole number from 1 to 4294967295")]
     Count,
 }
 

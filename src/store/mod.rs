@@ -136,7 +136,7 @@ pub enum StoreError {
     #[error("cannot resume the watch: etcd has compacted its history past the watched revision")]
     Compacted,
     /// The lease has ended.
-    #[error("the lease has ended")]
+    #[error("the etcd lease has expired or was revoked")]
     LeaseGone,
     /// The store rejected the request. A retry would be rejected too.
     #[error("the store rejected the request: {0}")]

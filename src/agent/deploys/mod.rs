@@ -230,7 +230,7 @@ impl DeployFollower {
         match deploy {
             _ if was == running => {}
             Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
-            None => tracing::info!("this host no longer has a deploy"),
+            None => tracing::info!("no deploy is meant for this host any more"),
         }
     }
 }

@@ -24,7 +24,10 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     let Ok(bytes) = std::fs::read(&path) else { return Vec::new() };
     let pending = read_removals(&bytes);
     if pending.is_none() {
-        tracing::warn!(path = %path.display(), "ignoring the damaged list of pending removals");
+        tracing::warn!(
+            path = %path.display(),
+            "ignoring the damaged list of collected resources that must be removed"
+        );
     }
     pending.unwrap_or_default()
 }
@@ -43,7 +46,11 @@ pub(in crate::agent) async fn keep(
     match write_from_task(&path, write_removals(&pending), Survives::Restart).await {
         Ok(()) => *kept = pending,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot save the pending removals");
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "cannot save the list of collected resources that must be removed"
+            );
         }
     }
 }

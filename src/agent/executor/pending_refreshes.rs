@@ -27,8 +27,8 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot delete the file with the pending refreshes; skipping these refreshes to avoid \
-             repeating them at every start"
+            "skipping the refreshes that were pending at the last stop: cannot delete the file \
+             that lists them"
         );
         return Vec::new();
     }

@@ -21,15 +21,16 @@ Examples:
                                 also allow exports to the channel `vhosts`
   quorate cluster auth disable  let every host with a certificate write all keys
 
-Run these commands on a voter. The cluster must use its built-in CA, because etcd identifies each \
-host by the name in its certificate.
+Run these commands on a voter. They work only if the cluster uses its built-in CA. With \
+authentication, etcd identifies each host by the name in its certificate.
 
 The export policy (`quorate exports policy`) defines what each host may export. Dangerous resource \
 kinds, such as `exec`, need an `allow` rule in the policy. When you enable authentication, each \
 host automatically publishes its exports again under its verified name.
 
-The command `enable` also creates a certificate for etcdctl. This certificate is stored next to \
-the voter's own certificate, and expires at the same time. To renew it, run `enable` again.";
+The command `enable` also creates a certificate for etcdctl. This certificate is stored in the \
+state directory, and expires together with the host's certificate. To renew the certificate for \
+etcdctl, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]

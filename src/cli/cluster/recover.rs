@@ -41,8 +41,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Args {
     #[command(flatten)]
     wanted: Wanted,
-    /// Recover even if another host has newer data. HOST must be the host on which you run the
-    /// command
+    /// Use the data of HOST even if another host has newer data. You must run the command on HOST
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
     /// New peer URLs of this host. You can omit this option if the agent already runs with the new
@@ -65,8 +64,8 @@ struct Wanted {
     /// Restore the cluster from the data of this host
     #[arg(long)]
     lost_quorum: bool,
-    /// Restore the cluster from the data of this host. Use this option if all hosts have new
-    /// addresses
+    /// Recover after all hosts got new addresses and can no longer find each other. The cluster
+    /// continues with the data of this host
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

@@ -23,10 +23,10 @@ Examples:
 
 Snapshots are stored in snapshots/ in the state directory. The agent keeps the five newest manual \
 snapshots and the five newest automatic snapshots. It keeps fewer automatic snapshots if the disk \
-is almost full. Each voter saves an automatic snapshot every six hours. If there are several \
-voters, the leader saves none. The agent also tries to save a snapshot before `quorate cluster \
-remove` and before the cluster size is reduced. If this snapshot fails, the agent reports the \
-failure and continues with the change.";
+is almost full. Each voter except the leader saves an automatic snapshot every six hours. In a \
+cluster with only one voter, that voter saves the snapshots. The agent also tries to save a \
+snapshot before `quorate cluster remove` and before the cluster size is reduced. If this snapshot \
+fails, the agent reports the failure and continues with the change.";
 
 /// Arguments of `cluster snapshot`.
 #[derive(clap::Args)]

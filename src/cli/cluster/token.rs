@@ -39,8 +39,8 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=1000))]
     uses: u16,
-    /// Let several hosts use this DNS name or IP address as their own. Hosts behind one NAT gateway
-    /// may need this
+    /// Allow this DNS name or IP address in the certificates of several hosts. For example, hosts
+    /// behind a NAT gateway can share its address
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
     /// Create a token for running `quorate deploy` on a machine that has no agent

@@ -50,11 +50,11 @@ Examples:
   quorate deploy rollback                 undo the newest deploy
   quorate deploy ./status                 deploy a directory named `status`
 
-A host receives deploys only if its agent was started with `quorate run empty`. Each of these \
-hosts looks for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own \
-name. If that file is missing, it uses site.yaml. A graph file can refer to other deployed files \
-by their relative paths. This works in the fields `source`, `template`, `fragments`, `input` and \
-`inputs`. Anyone who can deploy has root access to all of these hosts.";
+A host receives deploys only if its agent was started with `quorate run empty`. Such a host looks \
+for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. If that \
+file is missing, it uses site.yaml. To refer to another deployed file, write its relative path in \
+the field `source`, `template`, `fragments`, `input` or `inputs`. Anyone who can deploy has root \
+access to every host that receives deploys.";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -68,7 +68,7 @@ Exit codes:
 /// The exit codes of the subcommands that only read from the store.
 const READ_EXIT_CODES: &str = "\
 Exit codes:
-  0    the command succeeded, even if hosts have failures
+  0    done; the state of the hosts does not affect the exit code
   1    the command failed
   2    invalid command line
   130  interrupted";
@@ -84,7 +84,7 @@ JSON output:
 Values of `state`:
   converged  the host has applied its deploy without failures
   busy       the host is still fetching or applying its deploy
-  failed     the host runs its deploy, but some resources have failed
+  failed     the host has applied its deploy, but some resources have failed
   rejected   the host did not accept the deploy; `text` gives the reason
   offline    the host's agent is not connected to the store
   kept       the host runs a deploy that is no longer in the store

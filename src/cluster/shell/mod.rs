@@ -191,7 +191,7 @@ impl ClusterHandle {
             tokio::select! {
                 ended = &mut self.task => {
                     if let Err(error) = ended {
-                        tracing::error!(%error, "the cluster task of this agent failed");
+                        tracing::error!(%error, "this agent can no longer manage its membership");
                     }
                     return;
                 }

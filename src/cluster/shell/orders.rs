@@ -57,7 +57,11 @@ async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
 
 fn obey(agent: &Context, record: &OrderRecord) {
     let Some(order) = AgentOrder::parse(&record.what) else {
-        tracing::warn!(by = %record.by, order = %record.what, "ignoring an unknown command");
+        tracing::warn!(
+            by = %record.by,
+            order = %record.what,
+            "ignoring an unknown command from another host"
+        );
         return;
     };
     tracing::info!(by = %record.by, order = %order.as_str(), "command received from another host");

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source does not have the expected size; try again if another program was writing to it; \
-     to copy a file from /proc or /sys, use an `exec` resource"
+    "the source does not have the expected size; another program may be writing to it, so try \
+     again; files in /proc and /sys report a wrong size, so copy those with an `exec` resource"
 )]
 pub(in crate::kind) struct Unsteady;
 

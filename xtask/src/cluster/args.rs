@@ -140,7 +140,7 @@ pub(crate) enum Verb {
         #[arg(long, requires = "verb")]
         check: bool,
     },
-    /// Write a Compose file for each preset cluster into the directory compose/
+    /// Write the Docker Compose files for the sample clusters into the directory compose/
     Compose {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]

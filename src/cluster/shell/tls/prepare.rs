@@ -130,8 +130,8 @@ fn of_authority(
     };
     if issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags)) {
         tracing::warn!(
-            "this host's certificate is from a different CA than the join token; requesting a new \
-             certificate"
+            "requesting a new certificate, because the join token names a CA that did not issue \
+             the current one"
         );
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
         issued = None;

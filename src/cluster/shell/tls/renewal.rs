@@ -173,8 +173,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot update the state directory, so the peer port stays open to \
-                     non-members: {why}"
+                    "cannot restrict the peer port to members, because saving this setting failed: \
+                     {why}"
                 );
             }
         }
