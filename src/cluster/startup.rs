@@ -92,8 +92,8 @@ pub enum Start {
     /// The etcd data are missing. Ask the cluster to remove this host's old member, then volunteer
     /// as a new member.
     DiskLost,
-    /// An earlier run began to leave the cluster. This host has no etcd data, but is still in the
-    /// member list. Ask the cluster to remove the old member, then volunteer as a new member.
+    /// An earlier run began to leave the cluster. This host has lost its etcd data, but is still in
+    /// the member list. Ask the cluster to remove the old member, then volunteer as a new member.
     FinishLeaving,
     /// Reject the start: the state directory has etcd data, but no record of a membership.
     RefuseData,

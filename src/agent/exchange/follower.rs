@@ -404,7 +404,7 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Use the incomplete exports of this offline host only if all watched prefixes have
+            // Use the incomplete exports of this offline host only if the view's prefixes have all
             // been read. Until then, the missing exports may be in the store and just not read yet.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);

@@ -67,8 +67,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or it made a change for which no other program or host is to blame. For
-    /// example, a refresh caused the change.
+    /// The run failed, or it made a change that does not suggest a conflict. For example, a refresh
+    /// caused the change.
     Busy,
 }
 

@@ -81,7 +81,7 @@ pub struct ClusterSettings {
     /// `--ideal-cluster-size`: the desired number of voters; the default is [`IDEAL_SIZE`]. Only
     /// the host that creates the cluster writes this value to the store.
     pub ideal_size: Option<u16>,
-    /// `--min-cluster-size`: the cluster never shrinks below this many voters; the default is 1.
+    /// `--min-cluster-size`: the controller keeps at least this many voters; the default is 1.
     /// Only the host that creates the cluster writes this value and `allow_even` to the store.
     pub min_size: Option<u16>,
     /// `--allow-even`: the number of voters does not have to be odd.

@@ -127,7 +127,7 @@ pub enum TlsError {
         cert: PathBuf,
         /// The names in the certificate.
         presented: String,
-        /// The name that this host advertises but its certificate lacks.
+        /// The name that this host needs but its certificate lacks.
         name: String,
     },
     /// This host has no certificate.

@@ -30,7 +30,8 @@ pub struct Voter {
     /// on the leader and the term, and does not lag far behind.
     pub up: bool,
     /// Whether the voter has been unreachable for too long. The limit is `--dead-after`, or ten
-    /// times as long if the voter's agent still runs. A dead voter is never `up`.
+    /// times as long if the voter's agent still runs. A planned absence extends the limit. A dead
+    /// voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave, or has to leave because of a label or lost data.
     pub leaving: bool,

@@ -45,7 +45,7 @@ pub(super) const REMOVED: &str = "removed";
 pub(super) const FAILED: &str = "failed";
 pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
 
-/// This constant and the next two are messages that `quorate status` shows.
+/// `LATE` and `TAKEN_BACK` are messages for the log. `STAYS_OUT` is shown in the status.
 const LATE: &str = "this host's etcd did not find a leader in time";
 const TAKEN_BACK: &str = "the controller cancelled the join";
 const STAYS_OUT: &str = "this member was removed from the cluster and does not rejoin \
