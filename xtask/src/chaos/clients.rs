@@ -71,7 +71,7 @@ impl Store {
         Work { stop, clients }
     }
 
-    /// Returns the requests that the nodes have answered so far, each with its result.
+    /// Returns the requests that have succeeded so far, each with its result.
     pub(super) fn ops(&self) -> Vec<Op> {
         self.ops.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -66,8 +66,7 @@ pub(super) struct Row {
     pub(super) refused: Vec<(Kind, String)>,
     /// Number of acknowledged writes, including those that the field `swaps` counts.
     pub(super) writes: usize,
-    /// Number of acknowledged compare-and-swap writes. Each increments a counter that all clients
-    /// share.
+    /// Number of acknowledged compare-and-swap writes. Each increments the same counter.
     pub(super) swaps: usize,
     /// Number of answered reads.
     pub(super) reads: usize,

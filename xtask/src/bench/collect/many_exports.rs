@@ -13,7 +13,7 @@ use crate::processes::agent::{Agent, PATIENCE};
 
 /// Number of operations per transaction, as in the agent.
 const OPERATIONS: usize = 126;
-/// How many keys one read request to etcd fetches. The agent uses the same number.
+/// How many keys the baseline fetches from etcd with one read request.
 const PAGE: usize = 1_000;
 /// Size of one export's record in bytes.
 const RECORD: usize = 230;

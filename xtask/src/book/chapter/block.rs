@@ -11,7 +11,7 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// The chapter's name: its file name without `.md`, or `NAME` if its text comes from
+    /// The chapter's name: `a-intro` for the page `a/intro.md`, or `NAME` if its text starts with
     /// `examples/NAME/README.md`. The file with the chapter's recorded output has the same name.
     pub(crate) name: String,
     /// The settings from the chapter's header, such as its nodes and its time limit.
