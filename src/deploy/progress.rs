@@ -44,7 +44,7 @@ impl KnownHost {
 pub enum HostState {
     /// The host runs its deploy, and nothing failed.
     Converged(Option<u64>),
-    /// The host has not finished applying the deploy that is meant for it.
+    /// The host has not finished applying its deploy, or an export is still on its way.
     Busy,
     /// The host runs its deploy, but resources failed.
     Failed {

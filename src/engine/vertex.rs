@@ -116,7 +116,7 @@ pub(super) struct VertexState {
     unfinished_predecessors: usize,
     /// Number of predecessors that failed or are blocked.
     failed_predecessors: usize,
-    /// How many of the unfinished predecessors have a `notify` edge to this vertex.
+    /// How many of the unfinished predecessors may refresh this vertex.
     unfinished_notifiers: usize,
     /// The effect of this vertex on its successors: they may run, must wait, or are blocked. The
     /// successors derive their counts of unfinished and failed predecessors from this value.

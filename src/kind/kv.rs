@@ -107,8 +107,8 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// With the field `skiplessthan`, a `kv` does not overwrite a greater value in the store. This enum
-/// says whether that applies, and how the two values are compared.
+/// With the field `skiplessthan`, a `kv` overwrites a greater value in the store only on a refresh.
+/// This enum says whether that applies, and how the two values are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,

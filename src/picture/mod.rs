@@ -189,8 +189,8 @@ impl Node {
         remarks
     }
 
-    /// True for a resource that this host does not apply: one that is only exported, or not yet
-    /// collected.
+    /// True for a resource that this host does not apply: one that is only exported, meant for
+    /// other hosts, or not yet collected.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }

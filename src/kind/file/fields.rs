@@ -263,7 +263,7 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
 }
 
 /// Validates the field `template`, and adds any mistakes to `errors`. Returns the template's path,
-/// or `None` if the field is absent.
+/// or `None` if the field is absent or empty.
 fn check_template(
     fields: &Fields,
     spot: &Spot<'_>,

@@ -53,7 +53,7 @@ pub(super) struct Run<'v> {
     /// The text that the template has written so far.
     out: String,
     /// Whether the template renders a file path. If so, each inserted value must be a single path
-    /// segment.
+    /// segment, unless it comes from the `subpath` filter.
     path: bool,
 }
 

@@ -73,8 +73,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
     }
 }
 
-/// Reports each resource ID that occurs twice in `specs`. Returns where the graph file first
-/// declares each ID.
+/// Reports each resource ID that occurs twice in `specs`, unless one of the two has `hosts`.
+/// Returns where the graph file first declares each ID.
 fn unique<'a>(
     specs: impl Iterator<Item = &'a ResourceSpec>,
     most: usize,
