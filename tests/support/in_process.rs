@@ -1,5 +1,5 @@
-//! Test hosts that talk over the loopback interface. Their agents run inside the test process, and
-//! etcd runs in child processes.
+//! Hosts for tests. Their agents run inside the test process, and etcd runs in child processes. The
+//! hosts talk to each other over the loopback interface.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

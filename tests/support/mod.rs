@@ -27,7 +27,7 @@ pub(crate) use self::program::PROGRAM;
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// Time between two checks of a condition if each check is expensive because it starts a program.
+/// A longer polling interval, for conditions that have to start a program on every check.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns a value. Panics with `what` after `seconds`.

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// How long most commands in the test graphs sleep, in milliseconds. The graphs come from mgmt's
-/// examples, where these commands sleep for ten seconds, hence the name.
+/// The usual sleep time of a command in the test graphs, in milliseconds. It replaces the ten
+/// seconds that the same commands sleep in mgmt's examples.
 const TEN: u32 = 500;
 
 /// How many seconds longer than its critical path a graph may run on a busy machine.

@@ -91,8 +91,8 @@ pub(crate) fn bind() -> Vec<u8> {
 /// the packets pass. The rule uses the older `NFQUEUE` target, which more kernels support than the
 /// `queue` expression of nftables.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
-    // The first queue to use, how many queues to use (1), and NFQ_FLAG_BYPASS. The final 0 pads the
-    // data to eight bytes.
+    // The `NFQUEUE` target takes three settings: the first queue number (`QUEUE`), the number of
+    // queues (1), and the flags (1 is NFQ_FLAG_BYPASS). The final 0 pads the data to eight bytes.
     let about = [QUEUE, 1, 1, 0].map(u16::to_ne_bytes).concat();
     let target =
         [text_attribute(1, "NFQUEUE"), attribute(2, &3_u32.to_be_bytes()), attribute(3, &about)];

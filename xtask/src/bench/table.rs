@@ -37,8 +37,8 @@ struct Goal {
     ratio: Option<f64>,
 }
 
-/// The performance targets. Each entry has a scenario, a workload size (number of resources) and
-/// the target for both. `docs/performance.md` explains the scenarios and names the reference
+/// The performance targets. Each entry sets the target for one scenario at one workload size
+/// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
 const GOALS: [(&str, usize, Goal); 31] = [
     ("S1 apply", 10_000, goal("G1", 1200.0, Some(2.1))),

@@ -11,8 +11,8 @@ use anyhow::{Context, bail};
 
 use super::table::Spread;
 
-/// How long most commands in the benchmark's graphs sleep. The graphs come from mgmt's examples,
-/// where these commands sleep for ten seconds, hence the name.
+/// The usual sleep time of a command in the benchmark's graphs. The graphs come from the examples
+/// of the mgmt project, and this shorter time replaces their ten-second sleeps.
 const TEN: Duration = Duration::from_millis(500);
 /// The goal for the overhead, which is the run time of a graph minus its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
@@ -27,8 +27,8 @@ struct Timing {
     edges: &'static [(&'static str, &'static str)],
     /// Whether a semaphore lets only one step run at a time.
     lock: bool,
-    /// The total sleep time along the graph's critical path. The unit is [`TEN`], so 3.0 means 1.5
-    /// s.
+    /// The total sleep time along the graph's critical path, as a multiple of the usual sleep time
+    /// of one command ([`TEN`], 500 ms).
     path: f64,
 }
 

@@ -319,8 +319,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // The test uses deploys only in a cluster with TLS. In that case, `up` also deploys a
-    // directory. A deploy needs a healthy cluster, so `up` must wait for the cluster to recover.
+    // The command `cluster up` restores the cluster. With TLS, it also deploys a directory. A
+    // deploy needs a healthy cluster, so with TLS the command must wait for the cluster to recover.
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);

@@ -74,7 +74,8 @@ pub(super) struct Row {
     pub(super) elections: usize,
     /// Number of acknowledged writes that were lost.
     pub(super) lost: usize,
-    /// Number of values of the clients' shared counter that reveal a repeated or lost increment.
+    /// Number of errors in the clients' shared counter. A value counts as an error if two
+    /// acknowledged increments both wrote it, or if it is higher than the final counter.
     pub(super) twice: usize,
     /// Number of responses that returned older data than an earlier response.
     pub(super) stale: usize,
@@ -161,10 +162,11 @@ pub(super) fn read(text: &str) -> Vec<Row> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// Looks up the fault schedules of `asked` among the recorded results in `rows`. Returns two lists:
+/// Finds earlier results for the requested fault schedules. The parameter `rows` is the history,
+/// oldest first, and `asked` has one row per requested schedule. Returns two lists:
 ///
-/// - The newest result of each schedule, sorted by seed.
-/// - The failures that a newer result has replaced.
+/// - The newest results, one per schedule, ordered by the schedule's random seed.
+/// - The older results in which one of these schedules failed.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {

@@ -19,7 +19,7 @@ const GAP_MS: (u64, u64) = (700, 3500);
 const BLACKOUT: u64 = 24;
 /// A node may leave the cluster only if at least this many nodes are running.
 const LEAST: usize = 4;
-/// The numbers of voters that a resize event can request.
+/// The cluster sizes, in voters, that a schedule can request with `quorate cluster size`.
 const SIZES: [u8; 3] = [1, 3, 5];
 /// Packet loss in percent. Higher rates would break connections completely.
 const LOSSES: [u32; 3] = [5, 15, 30];

@@ -144,7 +144,7 @@ fn whole(properties: &[(&str, Value)]) -> Value {
 }
 
 /// Returns the schema of a JSON object that holds a list. The parameter `name` is the list's key.
-/// The object also has the key `cluster`, unless it holds the list of clusters.
+/// Unless `name` is "clusters", the object also has the key `cluster`.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

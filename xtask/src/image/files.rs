@@ -107,7 +107,8 @@ pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Resul
     Ok(with_parents(entries))
 }
 
-/// A placeholder for the agent's layer, in an image without an agent. It contains only `/run`.
+/// Returns an image layer that contains only `/run`. The image for helper containers has no agent,
+/// so it uses this layer in place of the agent's layer.
 pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }

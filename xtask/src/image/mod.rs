@@ -65,8 +65,8 @@ pub(crate) struct Prepared {
     /// The image's tag, as `repository:key`.
     pub(crate) tag: String,
     given: Given,
-    /// The image's tar archive. It is set only if the digest was not cached, because computing the
-    /// digest builds the archive.
+    /// The image's tar archive, if it has already been built to compute the digest. `None` if the
+    /// digest came from the cache.
     archive: Option<Vec<u8>>,
 }
 
@@ -138,7 +138,7 @@ pub(crate) enum Planned {
     Unknown(Vec<String>),
 }
 
-/// A dry run of [`prepare`]: it builds and fetches no programs, and reports which are missing.
+/// A dry run of [`prepare`]. Reports missing programs instead of building or fetching them.
 pub(crate) async fn planned(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<Planned> {
     let arch = if engine.is_local() { fetch::arch() } else { &engine.about().arch };
     let found = sources::find(given, arch)?;

@@ -50,7 +50,7 @@ pub(super) enum Runner {
     Programs {
         /// The programs.
         programs: Vec<Program>,
-        /// The command-line arguments for each test binary. They select the tests to run.
+        /// The command-line arguments that select the tests to run. All programs get the same list.
         words: Vec<String>,
     },
     /// Runs the toolkit with these arguments.

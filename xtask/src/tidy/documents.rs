@@ -40,8 +40,8 @@ impl Paths {
             return false;
         }
         match word.split_once('/') {
-            // Skip placeholders such as `examples/NAME`. Also skip paths into build output, because
-            // git does not track them.
+            // Skip placeholders such as `examples/NAME`. Also skip paths that start with an
+            // untracked folder, such as `target/`.
             Some((first, rest)) => {
                 let stands_for_many = rest
                     .split('/')

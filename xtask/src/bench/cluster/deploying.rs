@@ -22,7 +22,7 @@ const AGENTS: [usize; 2] = [3, 100];
 /// The number of files in a timed deploy, and the size of each file in bytes. Each deploy makes
 /// every file one byte longer.
 const SMALL: (usize, usize) = (10, 1_000);
-/// The number of files per deploy and their size in bytes, when [`memory`] measures memory use.
+/// The number of files in a deploy of the [`memory`] benchmark, and the size of each file in bytes.
 const LARGE: (usize, usize) = (1, 1 << 20);
 /// How many deploys [`memory`] makes to see whether memory use grows.
 const MANY: usize = 300;
@@ -131,7 +131,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the time that a deploy needs for writing files alone. The baseline measurement only
+/// Measures how much of a deploy's time is spent on writing files. The baseline measurement only
 /// writes to etcd, and so does not include this time.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.

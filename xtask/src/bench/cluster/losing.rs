@@ -15,8 +15,8 @@ use crate::random::Dice;
 
 /// Number of voters in the clusters.
 const SIZE: usize = 3;
-/// The upper limit for the random pause between restarting one killed host and the next host, in
-/// milliseconds.
+/// The longest pause between two host restarts, in milliseconds. The benchmark restarts the killed
+/// hosts one by one, with random pauses.
 const APART: u64 = 300;
 
 /// Sends a signal to the leader's host, and measures the time until another host accepts a write.

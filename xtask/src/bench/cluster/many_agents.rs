@@ -30,7 +30,8 @@ const CLAIMS: &str = "/quorate/1/host/";
 
 /// How many inotify instances a user may have; each agent has one.
 const INSTANCES: &str = "/proc/sys/fs/inotify/max_user_instances";
-/// How many agents run as one user, if there are too many agents for a single user's inotify limit.
+/// The number of agents per user ID. It applies when the benchmark spreads the agents over several
+/// users to stay within the per-user inotify limit.
 const OF_A_USER: usize = 100;
 /// The first user ID to use if the agents run as several users. Most systems have no account with
 /// this ID.

@@ -16,14 +16,18 @@ use super::{Plan, machine_limit, timed, tools};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
-/// To count system calls, the agent runs under `strace` with each of these numbers of files. The
-/// difference between the two counts gives the number of system calls per file.
+/// The number of files in a small and in a large workload. The benchmark counts the agent's system
+/// calls for both with `strace`, and derives the calls per file from the difference.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);
 
-/// Measures how fast files are applied: the first run, a run without changes, runs with
-/// dependencies, and start-up. These are the scenarios S1 to S6, and `--only` selects among them.
+/// Measures how fast files are applied. The flag `--only` selects among these scenarios:
+///
+/// - S1: the first run, which creates the files.
+/// - S2: a second run, which has nothing to change.
+/// - S3 to S5: files that depend on each other.
+/// - S6: the time from start-up until the files exist.
 pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
     if plan.wants("S1") || plan.wants("S2") {
         let mut cpu = Vec::new();
@@ -157,8 +161,8 @@ fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     Ok(Row { limit, ..Row::of("S1 durable", n, &ours) })
 }
 
-/// Measures what dependencies cost (scenarios S3 to S5). Applies `n` files with the dependencies of
-/// `shape`, and for comparison without any dependencies.
+/// Measures what dependencies cost (scenarios S3 to S5). First applies `n` files whose dependencies
+/// form the given shape, such as a chain. Then applies `n` independent files for comparison.
 fn ordered(
     plan: &mut Plan,
     n: usize,

@@ -149,7 +149,8 @@ pub(super) fn react(
     for round in 0..rounds.min(20) {
         let at = (round as usize * 7919 + 1) % n;
         let edited = workload::content(at).replace('x', "y");
-        // Edit `text` cumulatively, so that each round changes only one file of the graph.
+        // Keep the edits of earlier rounds in `text`. Undoing them would make the agent rewrite
+        // more than one file in this round.
         text = text.replace(workload::line(at).as_str(), edited.trim_end());
         let beside = kept.agent.path("graph.new");
         fs::write(&beside, &text)?;

@@ -105,8 +105,8 @@ impl Plan {
         }
     }
 
-    /// The tools to compare quorate with on `n` files. Omits tools that are too slow for that many
-    /// files, unless `--all-peers` is set.
+    /// Returns the other tools to measure for a workload of `n` files. Omits tools that are too
+    /// slow for that many files, unless `--all-peers` is set.
     fn peers(&self, n: usize) -> Vec<Tool> {
         let all = self.options.all_peers;
         self.peers.iter().filter(|tool| all || n <= tool.most).cloned().collect()

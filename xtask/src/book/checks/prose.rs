@@ -113,8 +113,8 @@ fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     named.iter().find(verb).map(|one| one.command.clone())
 }
 
-/// Given the text that follows a program name such as `quorate`, checks that the name ends there.
-/// This rules out longer words such as `quorate.service`.
+/// Whether a program name such as `quorate` is a whole word, unlike in `quorate.service`. The
+/// parameter `rest` is the text after the name.
 fn starts(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(' ')
 }

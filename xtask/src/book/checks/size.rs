@@ -31,7 +31,8 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The limits for any book except quorate's own. One code block that runs a command is enough.
+/// The size requirements when the toolkit checks a book other than quorate's own. Such a book only
+/// needs one code block that runs a command.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,

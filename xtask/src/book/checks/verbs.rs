@@ -142,9 +142,9 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Searches all nested subcommands for one whose name equals the parameter `verb`. That
-    /// subcommand must accept `next` as a flag or subcommand. Returns the names of its parent
-    /// commands.
+    /// Finds a subcommand at any depth, and returns the names of its parent commands. The
+    /// parameters are two consecutive words of a command line. A subcommand matches if it has the
+    /// first word as its name and accepts the second word.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

@@ -1,6 +1,6 @@
-//! Draws a timeline that shows when each resource reached the state that the agent reports for it.
-//! Each node has its own row, called a lane. The timeline also shows events: the times at which the
-//! chapter ran a `host` block.
+//! Draws a timeline that shows when each resource reached its current state. Each node has its own
+//! row, called a lane. The timeline also shows events: the times at which the chapter ran a `host`
+//! block.
 //!
 //! The picture shows the times of the recorded run. A comparison of two runs ignores the times. The
 //! nodes, resources, states and events must match.

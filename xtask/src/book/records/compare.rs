@@ -32,8 +32,8 @@ pub(crate) struct Drift {
     pub(crate) at: At,
     /// The name of the block or file.
     pub(crate) label: String,
-    /// A short description of the mismatch, or details of the run such as the node, the exit code
-    /// and the duration.
+    /// The text after the label in the report's first line, such as "has no record". If a block has
+    /// just run and failed, the text says where it ran, how it ended and how long it took.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,

@@ -247,8 +247,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     let marked = regex::Regex::new(r"\[[A-Z]+[0-9]*\]").expect("an expression");
     let holds = |spot: &Spot<'_>| {
         marked.find(&spot.got()[spot.line]).is_some_and(|found| {
-            // `rule` renames a placeholder such as `[ID1]` by editing the line's first `[`. So skip
-            // lines that have another `[` before the placeholder.
+            // The function `rule` turns a placeholder such as `[ID1]` into `[OTHERID1]`. It inserts
+            // `OTHER` after the line's first `[`, so that bracket must belong to the placeholder.
             spot.got()[spot.line].find('[') == Some(found.start())
         })
     };
@@ -364,7 +364,7 @@ mod afterwards {
         format!("another value of the same kind {}", drift.at)
     }
 
-    /// Simulates a manual edit of the file with a chapter's recorded output.
+    /// Simulates someone editing a chapter's recorded output by hand.
     pub(crate) fn forged(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let spot = dice.pick(literal);
         let mut record = spot.clean.record.clone();

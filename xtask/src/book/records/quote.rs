@@ -54,9 +54,9 @@ pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
         }
         let length = if own.starts_with(frame.mark) { frame.mark.len() } else { 1 };
         let (indent, (sign, rest)) = (&line[..line.len() - own.len()], own.split_at(length));
-        // Hide the special start of the line from the chapter's parser by wrapping it in
-        // `{{re: ...}}`. In that regular expression, a single character such as `$` or `?` needs
-        // brackets: `[$]`. A code fence (backticks or tildes) needs none.
+        // The line starts with `$`, `>`, `?` or a code fence, which the chapter's parser would read
+        // as syntax. Write that prefix as a regular expression instead: `$` becomes `{{re: [$]}}`.
+        // A code fence (backticks or tildes) needs no square brackets.
         let sign = if length == 1 { format!("[{sign}]") } else { sign.to_owned() };
         format!("{indent}{{{{re: {sign}}}}}{rest}")
     };
@@ -76,8 +76,8 @@ mod tests {
     use crate::book::records::compare::Seen;
     use crate::book::records::{StepRecord, compare};
 
-    /// Pretends that the first command of the chapter `before` printed `lines`, and runs `bless` on
-    /// that output. Returns the rewritten chapter and the pretended output.
+    /// Rewrites a chapter as `book bless` would if the chapter's first command had printed `lines`.
+    /// Returns the new chapter, which expects these lines, and the simulated output.
     fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),

@@ -24,8 +24,8 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// Prepared results for all commands that contain the given string. Each call gets the next result:
-/// an exit code and an output.
+/// A substring, and the fake results for commands that contain this substring. Each such command
+/// gets the next result, which consists of an exit code and the output.
 type Answers = (String, Vec<(i64, String)>);
 
 /// A fake cluster that logs all commands and returns prepared results in order. The last result is
@@ -546,8 +546,8 @@ fn first_bless_captures_from_unexpected_output() {
     let outcome = runner::chapter(&chapter, &stage, &run);
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
-    // The output has no value for the variable named `NONE`. This is reported even with
-    // `keep_going`, which `book bless` uses.
+    // The third block's `capture` pattern does not match its output. The runner reports this even
+    // with `keep_going`, which `book bless` uses.
     let trouble = outcome.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
 }

@@ -127,8 +127,9 @@ struct Author<'a> {
     args: &'a Build,
     news: &'a News,
     ready: Option<Ready>,
-    /// For each chapter, the first block whose output has yet to match, identified by its digest.
-    /// The next run starts at this block or earlier.
+    /// For each chapter, the digest of the first block that must run again. A block must run again
+    /// if its output was unexpected or could not be recorded. The next run starts at this block or
+    /// earlier.
     owed: BTreeMap<String, String>,
 }
 
@@ -265,8 +266,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // After a signal, another thread removes the nodes. The removal can spoil the output, so
-        // block here in that case, before the output is recorded.
+        // If a signal has arrived, another thread is removing the nodes, which may have spoiled the
+        // output. The following call then never returns, so the bad output is not recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }

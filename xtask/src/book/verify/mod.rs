@@ -285,10 +285,10 @@ struct Memory {
     cache: Cache,
     /// The inputs that all chapters depend on. `None` if results are not stored.
     around: Option<Around>,
-    /// Whether a chapter may be skipped if the cache says that it passed before.
+    /// Whether to skip the chapters that the cache lists as passed.
     trusted: bool,
-    /// The redaction rules that, according to the cache, match in the chapters that this run skips.
-    /// Without this list, these rules could be reported as unused.
+    /// The redaction rules that the skipped chapters used when they last ran. The names come from
+    /// the cache. Without this list, these rules could be reported as unused.
     fired: Vec<String>,
     /// Number of chapters that were not run again.
     passed: usize,
@@ -499,8 +499,8 @@ pub(crate) fn bless(
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// Makes the output of a run the new expected output. Updates both the chapter's text and the file
-/// with its recorded output. Returns whether all of the output was written.
+/// Accepts a run's output as the expected output from now on. Writes it both into the chapter's
+/// text and into the chapter's record file. Returns whether all of the output was written.
 ///
 /// The parameter `files` holds the files that the chapter shows or uploads. The caller must read
 /// them before the run, so that this function can detect an edit during the run.

@@ -80,8 +80,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// What the engine would list for a cluster with a network and no containers. If `finished` is
-    /// set, the result also has the volume that marks a fully created cluster.
+    /// Builds a fake listing of the container engine's objects: one cluster's network, and no
+    /// containers. If `finished` is set, adds the volume that marks the cluster as fully created.
     fn listed(lease: Lease, finished: bool, made: u64) -> Listed {
         let wanted = Wanted { lease, ..wanted(1) };
         let labels = wanted.network(&PLACE, &owner(), made).labels;

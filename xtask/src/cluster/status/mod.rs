@@ -71,7 +71,8 @@ pub(crate) struct View {
     pub(crate) nodes: Vec<Node>,
     /// Number of voters that the cluster was created with.
     pub(crate) voters: usize,
-    /// One pair for each node: its IP address, and the `host:port` for clients on this machine.
+    /// Two addresses for each node: its IP address, and the `host:port` through which this machine
+    /// reaches the node's client port.
     pub(crate) addresses: Vec<(String, String)>,
     /// The connections between nodes that the toolkit is currently blocking.
     pub(crate) cuts: BTreeSet<Cut>,
