@@ -72,8 +72,8 @@ pub struct StateIdentity {
     /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
-    /// Whether this host's etcd rejects peers unless their certificate marks them as members. This
-    /// is set only when all members have such a certificate.
+    /// Whether this host's etcd requires a member certificate from its peers. Such a certificate
+    /// marks its owner as a cluster member. This is set only when all members have one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
     /// The cluster flags with which the agent was last started, without secrets. Earlier versions
@@ -159,9 +159,9 @@ impl StateIdentity {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
-    /// Whether the etcd data on disk was written by a member other than this host's. `member` and
-    /// `cluster` are the IDs found in that data. Each is compared with the ID stored in `self`, if
-    /// there is one.
+    /// Whether the etcd data on disk belongs to a different member or cluster. The parameters
+    /// `member` and `cluster` are the IDs found in that data. An ID is checked only if `self` has a
+    /// saved ID to compare it with.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

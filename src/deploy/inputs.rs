@@ -15,8 +15,8 @@ pub struct Input<'a> {
     /// A hash of the input's name and content. A host stores the input in a directory named after
     /// this hash.
     pub address: String,
-    /// The name under which a host stores the input. It is the last component of the input's path,
-    /// or `site` if the input is the whole deployed directory.
+    /// The name under which a host stores this file or directory: the last component of its path.
+    /// For the root directory of the deploy, the name is `site`.
     pub name: &'a str,
     /// The input's files, each as relative path, content and executable flag. The path is empty if
     /// the input is itself a file.

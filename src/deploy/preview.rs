@@ -73,7 +73,7 @@ pub enum Difference {
 /// The changes on one host, or the errors that would make the host reject its graph file.
 pub type HostChanges = Result<Vec<ResourceChange>, Vec<Diagnostic>>;
 
-/// Computes, for each host, which resources the deploy would add, change, drop or remove.
+/// Computes how the deploy would change the resources of each host.
 pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     let before = exports(scene, |one| &one.before);
     let after = exports(scene, |one| &one.after);

@@ -93,9 +93,11 @@ impl DeployRecord {
         DeployRecord { v, sha256, size, files, on, by, at, message, git, rolled_back, return_after }
     }
 
-    /// The time limit for checking that this deploy has not cut a host off from the store. After
-    /// applying the deploy, the host sends a read request to the store. If no answer arrives within
-    /// the limit, the host returns to its previous deploy. `None` disables the check.
+    /// How long a host waits for the store to answer after applying this deploy.
+    ///
+    /// A bad deploy can break the host's connection to the store. So the host tests the connection
+    /// with a read request. If no answer arrives in time, the host returns to its previous deploy.
+    /// `None` disables this test.
     pub fn return_limit(&self) -> Option<Duration> {
         let seconds = self.return_after.unwrap_or(RETURN_AFTER_SECONDS);
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))

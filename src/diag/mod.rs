@@ -134,9 +134,9 @@ pub fn suggest<'a>(
     Some(format!("{what}: {}", list.join(", ")))
 }
 
-/// Limits the search for a similar name, which produces a "did you mean" hint. Reading a character
-/// costs 1, and so does comparing two characters. The limit is enough for thousands of names of
-/// usual length. Without a limit, comparing two huge names would take days.
+/// The maximum work to spend on finding a "did you mean" hint for a mistyped name. Reading a
+/// character costs 1, and so does comparing two characters. The limit is enough for thousands of
+/// names of usual length. Without a limit, comparing two huge names would take days.
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.

@@ -58,11 +58,11 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds that may appear as a YAML key without making the lines below them secret.
+/// Resource kinds that are safe as headings in a graph file, such as `timer:`.
 ///
-/// Logs hide everything under a YAML key that is missing from [`HARMLESS`]. But in a graph file, a
-/// line such as `timer:` only starts the list of resources of that kind. Other kinds, such as
-/// `file`, are already in [`HARMLESS`].
+/// To protect secrets, logs normally show the lines under a YAML key only if the key is in
+/// [`HARMLESS`]. These headings are an exception, because they only start a list of resources.
+/// Other kinds, such as `file`, are already in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.

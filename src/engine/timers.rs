@@ -16,8 +16,10 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Sets the timer of one vertex to the time `new`, or cancels the timer if `new` is `None`. The
-    /// parameter `at` is the vertex's index, and `alarm` is the vertex's own copy of the timer.
+    /// Sets the timer of the vertex with index `at` to the time `new`. `None` cancels the timer.
+    ///
+    /// The parameter `alarm` is the field in which the vertex remembers when its timer expires.
+    /// This function needs that time to find the old timer, and then updates the field.
     pub(super) fn set_timer(
         &mut self,
         at: usize,
@@ -47,11 +49,13 @@ impl Timers {
         self.removed_runs.remove(&(due, resource.clone()));
     }
 
-    /// Records that the agent has woken the engine, as the engine had requested. The next call of
-    /// [`Timers::next_wake_up`] can then make a new request.
+    /// Forgets the requested wake-up time, because a wake-up has arrived. A wake-up is an event
+    /// that the agent sends when the engine's next timer is due.
     ///
-    /// A late wake-up may belong to an older request. The engine then repeats its current request.
-    /// That is harmless, because each request replaces the previous one.
+    /// Suppose the engine requests a wake-up at 10:00, and then changes the time to 10:05. The
+    /// wake-up for 10:00 may already be on its way. After it arrives, [`Timers::next_wake_up`]
+    /// requests 10:05 a second time. The duplicate is harmless, because each request replaces the
+    /// previous one.
     pub(super) fn woken(&mut self) {
         self.requested = None;
     }

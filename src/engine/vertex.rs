@@ -62,8 +62,9 @@ pub(super) struct VertexState {
     /// run.
     pub(super) covered_reasons: u64,
     /// The refreshes that this vertex has received and not yet carried out successfully. The key is
-    /// the resource that sent the refresh. The value is the trigger count (the field `reasons`)
-    /// when the refresh arrived. A run handles only the refreshes that arrived before it started.
+    /// the resource that sent the refresh. The value records when the refresh arrived, as a reading
+    /// of the counter in the field `reasons`. A run handles only the refreshes that arrived before
+    /// it started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -73,9 +74,9 @@ pub(super) struct VertexState {
     /// Set while the run for an event is being delayed by the rate limit. If something else
     /// triggers a run first, the flag is cleared, because that run handles the event too.
     pub(super) awaits_token: bool,
-    /// Set if the next watch event is expected to be an echo. For example, a run writes a file, and
-    /// the watch then reports that write. An echo is exempt from the rate limit. The flag is never
-    /// set for a polled resource, or after a run that an echo triggered.
+    /// Set if the last run changed the resource, so the watch will probably report that change.
+    /// Such an event is called an echo, and is exempt from the rate limit. The flag stays false for
+    /// a polled resource. It also stays false if an echo triggered the last run.
     pub(super) expects_echo: bool,
     /// Set if the upcoming run is due to a presumed echo: a watch event that the previous run
     /// caused.
@@ -111,8 +112,7 @@ pub(super) struct VertexState {
     pub(super) successors: Vec<Successor>,
     pub(super) predecessors: Vec<usize>,
     /// How many predecessors this vertex has to wait for. These are the pending and running
-    /// predecessors. A finished predecessor also counts while a refresh could still make it run
-    /// again.
+    /// predecessors, plus any finished predecessor that may still receive a refresh and run again.
     unfinished_predecessors: usize,
     /// Number of predecessors that failed or are blocked.
     failed_predecessors: usize,

@@ -99,7 +99,7 @@ pub enum Wording {
     Nothing,
     /// This text.
     Text(&'static str),
-    /// The message of the [`Event`] that caused this command.
+    /// The message that came with the [`Event`] that the state machine has just handled.
     Heard,
     /// The reason why this host has no usable etcd program. If the host is not meant to run etcd,
     /// this is the same as [`Wording::Nothing`].

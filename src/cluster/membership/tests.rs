@@ -349,9 +349,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // Above, the host could not cancel its attempt to join. So it started etcd again and resumed
-    // that attempt. This restart must not count as a failure. To check that, let the attempt time
-    // out again. The host must then wait 5 s, as after a single failure.
+    // The `GiveUp` command got no answer, so the host has restarted etcd to continue joining. This
+    // restart must not count as a failure. To check that, cause another timeout. The host must then
+    // wait 5 s, as after a single failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

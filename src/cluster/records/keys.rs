@@ -273,7 +273,7 @@ pub struct ControllerRecord {
     pub v: u32,
     /// The host that runs the controller and the etcd leader.
     pub host: String,
-    /// The instance ID of the state directory on that host.
+    /// The instance ID of the state directory on the controller's host.
     pub instance: String,
     /// The etcd member ID of the leader.
     #[serde(with = "hex")]
@@ -356,8 +356,8 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
-    /// Whether the new member's etcd rejects peers unless their certificate marks them as members.
-    /// This is set only if all members have such a certificate.
+    /// Whether the new etcd server requires a member certificate from its peers. Such a certificate
+    /// marks its owner as a cluster member. This is set only if all members have one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }
@@ -422,9 +422,11 @@ pub struct LeaveRecord {
     /// The member that has to leave.
     #[serde(with = "hex")]
     pub member: u64,
-    /// Why the member has to leave. A host writes `leave` if it leaves on purpose, `failed` if it
-    /// failed to join, or [`DISK_LOST`]. For an operator's request, the text is
-    /// `requested on HOST`.
+    /// Why the member has to leave:
+    /// - `leave`: the host leaves on purpose.
+    /// - `failed`: the host failed to join.
+    /// - [`DISK_LOST`]: the host's etcd data is lost or unusable.
+    /// - `requested on HOST`: an operator asked for the removal.
     pub reason: String,
     /// How many seconds the request is valid, counted from when the controller first sees it. If
     /// `None`, the request is valid until the member has left.

@@ -138,7 +138,8 @@ pub enum Answer {
     Explain(Box<Explanation>),
     /// A token.
     Token(NewToken),
-    /// The plan in answer to a request that changes the membership, such as [`Request::Leave`].
+    /// The steps that are planned for a membership change. This answers requests such as
+    /// [`Request::Leave`].
     Planned(Box<Planned>),
     /// The stored history, the oldest change first.
     History(Vec<HistoryRecord>),

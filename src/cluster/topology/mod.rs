@@ -80,8 +80,9 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// Finds the name of the host on which an etcd member runs. Tries the record that asked a host
-    /// to start the member, then the member's name, then its peer URL.
+    /// Finds the name of the host on which an etcd member runs. Looks first in the nominations,
+    /// which are the controller's instructions to start etcd. Falls back to the member's name, and
+    /// then to its peer URL.
     pub fn host_of(&self, id: u64) -> String {
         let mut orders = self.records.nominations.iter();
         if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {

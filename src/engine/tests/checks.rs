@@ -239,8 +239,8 @@ impl Model {
         Ok(())
     }
 
-    /// The earliest time at which a run times out, a poll or retry is due, or a rate limit allows a
-    /// delayed run.
+    /// The earliest time at which something is due: the timeout of a run, a poll, a retry, or a run
+    /// that the rate limit has delayed.
     fn next_time(&self) -> Option<Timestamp> {
         let open_runs = self.open_runs.iter().filter(|open_run| !open_run.cancelled);
         let lives = self.vertices.values().flat_map(|life| {

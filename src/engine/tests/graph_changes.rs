@@ -6,7 +6,8 @@ use super::super::{Event, State, Timestamp};
 use super::test_engine::{TestEngine, graph};
 use crate::spec::Fields;
 
-/// The new graph drops file1, keeps file2 and adds file3. Only file3 must run.
+/// The new graph drops file1, keeps file2 and adds file3. The engine must run file3, and must not
+/// run file2 again.
 #[test]
 fn graph_change_keeps_equal_vertices() {
     let mut world = TestEngine::settled("file1 file2 file1>file2");

@@ -49,9 +49,9 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket for the rate limit. The field `level` measures the content in nanoseconds. If the
-/// bucket gains one token per second, a level of 2 seconds means two tokens. The level is negative
-/// after tokens were taken in advance.
+/// A token bucket for the rate limit. It stores its tokens as the time needed to earn them. For
+/// example, at one token per second, two tokens are stored as 2 seconds. The field `level` holds
+/// this time in nanoseconds, and is negative after tokens were taken in advance.
 struct Tokens {
     limit: Limit,
     level: i128,

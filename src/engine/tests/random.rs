@@ -345,11 +345,11 @@ impl Schedule {
         Ok(())
     }
 
-    /// Plays the part of the agent until the engine converges: activates each watch, and ends each
-    /// run with the result `end`.
+    /// Simulates the agent until the engine converges. Activates every watch and finishes every
+    /// run. The parameter `end` selects the result of these runs.
     ///
-    /// If a vertex uses `poll`, the engine may never report convergence. In that case, it is enough
-    /// that the engine has nothing to do at the moment, apart from routine checks such as polls.
+    /// If a vertex uses `poll`, the engine may never report convergence. The function then returns
+    /// as soon as the engine has only routine checks left, such as polls.
     fn settle(&mut self, end: End) -> Result<(), String> {
         self.send(Event::Complete(true))?;
         for _ in 0..10_000 {

@@ -176,8 +176,8 @@ fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     groups.into_values().collect()
 }
 
-/// Ensures that only one resource manages each path, or each line of a file. If several resources
-/// compete:
+/// Resolves conflicts between resources that manage the same path. Resources that manage different
+/// parts of a file, such as different lines, do not conflict. In a conflict:
 /// - A local resource always wins.
 /// - Otherwise, if exactly one of the competitors is already applied, it wins.
 /// - Otherwise, no resource wins.

@@ -46,8 +46,8 @@ pub(super) fn opened(
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
     /// The template variables including the decrypted data, or `None` if nothing was decrypted.
-    /// Decrypted data must not leak into logs. So a template may use these variables only to fill a
-    /// secret field of the resource, which is never printed.
+    /// Decrypted data must not leak into logs. So only the templates of secret fields may use these
+    /// variables, because secret fields are never printed.
     pub(super) opened: Option<Vars<'a>>,
 }
 

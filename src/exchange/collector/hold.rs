@@ -23,7 +23,8 @@ use crate::spec::{CollectRule, Fields, FullRule};
 /// `max_drop`. The rule's `hold` setting overrides this default.
 const HOLD: Duration = Duration::from_secs(600);
 
-/// Maps the ID of each collect rule to the state that decides whether the rule delays changes.
+/// Tracks the changes that each collect rule is delaying, by rule ID. A rule delays changes because
+/// of its `wait` setting, or after a sudden drop in the number of exports.
 #[derive(Clone, Default)]
 pub(super) struct Holds(BTreeMap<Arc<str>, Hold>);
 
@@ -66,7 +67,7 @@ struct Change {
     /// When the exports first changed, and when they last changed, during the current wait.
     first: Duration,
     last: Duration,
-    /// When the wait ends and the collect rule starts to use the changed exports.
+    /// The time at which the collect rule will apply the changed exports.
     due: Duration,
 }
 
@@ -94,8 +95,9 @@ impl Holds {
         self.0.values_mut().for_each(|hold| hold.settled = None);
     }
 
-    /// Approves a sudden drop in the number of exports, so that the collect rule stops keeping its
-    /// previous resources. Has no effect unless the rule has detected such a drop.
+    /// Lets a collect rule continue after a sudden drop in the number of exports. After such a
+    /// drop, the rule leaves its resources unchanged for a while. This call ends that delay. It
+    /// does nothing if the rule has detected no drop.
     pub(super) fn accept(&mut self, rule: &str) {
         if let Some(hold) = self.0.get_mut(rule).filter(|hold| hold.drop.until.is_some()) {
             hold.drop.accepted = true;

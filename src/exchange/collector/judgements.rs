@@ -133,12 +133,13 @@ impl<'a> Sorted<'a> {
                 self.gathered[*at].push(export);
             }
             Verdict::Held(reason) => {
-                // An export that is not applied goes into the list `held`. If it is encrypted for
-                // other hosts, it goes into `sealed_for_others` instead.
+                // The export is not applied. Choose the list that records the reason:
+                // - `sealed_for_others`, if the export is encrypted for other hosts.
+                // - `held` in all other cases.
                 //
-                // An excluded export (XC14) goes into `held` even then. A rule with `gone: freeze`
-                // must give up the resource of an excluded export, and `hold::freeze` looks for
-                // such exports only in `held`.
+                // The code XC14 (for example, the policy denies the export) always goes into
+                // `held`. `hold::freeze` must see this code, and reads only that list. Otherwise a
+                // rule with `gone: freeze` would keep managing the denied resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

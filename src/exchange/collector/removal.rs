@@ -177,8 +177,10 @@ fn removal(
             // decryption key to apply it. Stop managing the resource, and leave its file or other
             // object in place.
             ReasonCode::Xc06 | ReasonCode::Xc13 => return Removal::Forgotten,
-            // The policy now denies the export, its host is decommissioned, or it is no longer
-            // addressed to this host. Treat it like a withdrawn export.
+            // Treat the export as withdrawn in each of these cases:
+            // - The policy now denies the export.
+            // - The exporting host is decommissioned.
+            // - The export is no longer addressed to this host.
             ReasonCode::Xc14 => {}
             _ if held.id == one.id => return Removal::Forgotten,
             _ => {}

@@ -10,7 +10,7 @@ use crate::store::PREFIX;
 /// The key segment for export records. Like the segments in the next constants, it comes directly
 /// after [`PREFIX`].
 const RECORD: &str = "x";
-/// The part of a store key that marks a publisher record, which summarises all exports of a host.
+/// The first segment of the key `xo/HOST`. The record under this key summarises the host's exports.
 const PUBLISHER: &str = "xo";
 /// The key segment for presence records. A presence record shows that a host is online.
 const PRESENCE: &str = "s";
@@ -21,10 +21,10 @@ const BODY: &str = "xb";
 const HOST: &str = "h";
 /// The key segment for the convergence records of hosts.
 const CONVERGENCE: &str = "conv";
-/// The part of a store key that marks the record with a host's public encryption key.
+/// The first segment of `sk/HOST`, where the store keeps the host's public encryption key.
 const SEAL: &str = "sk";
 
-/// Says which record a store key refers to, for the records that hosts use to exchange exports.
+/// A parsed store key. Each variant is one kind of record that hosts use to exchange exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
     /// A record of one export.

@@ -20,7 +20,7 @@ use crate::spec::HostSelector;
 pub struct ExportsDocument {
     /// The exports, without duplicates. They are sorted by channel, kind, exporting host and name.
     pub exports: Vec<Arc<Export>>,
-    /// The labels and status of each host that the document describes, such as whether the host is
+    /// The properties of each host in the document, such as its labels and whether it is
     /// decommissioned.
     pub hosts: BTreeMap<HostName, HostInfo>,
 }

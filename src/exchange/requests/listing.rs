@@ -34,8 +34,8 @@ pub struct Row {
     pub name: String,
     /// The hosts that may collect the export.
     pub to: Vec<String>,
-    /// The labels that a host needs in order to collect the export, as the same JSON as in the
-    /// export's record. `None` unless the export selects hosts by their labels.
+    /// The labels that a host needs in order to collect the export. The JSON has the same format as
+    /// in the export's record. `None` unless the export selects hosts by their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_labels: Option<Json>,
     /// The export's lifetime: `session`, `permanent` or a duration.

@@ -45,7 +45,7 @@ pub enum Request {
     },
     /// Lists records in the store.
     Exports {
-        /// Only records that the host with this name has exported.
+        /// Restricts the list to the exports of the host with this name.
         from: Option<String>,
         /// Only records of this channel.
         channel: Option<String>,

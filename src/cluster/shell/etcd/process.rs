@@ -247,9 +247,9 @@ pub(crate) struct Running {
 impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
-        // Both errors are harmless. The channel has room for more signals than the agent sends, so
-        // only a repeated signal could find it full. A closed channel means that the child has
-        // exited.
+        // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
+        // channel means that the child has exited. A full channel means that the agent is repeating
+        // a signal, because there is room for one of each signal that it uses.
         self.orders.try_send(signal).ok();
     }
 

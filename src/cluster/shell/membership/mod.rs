@@ -32,7 +32,8 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// Set when this host has offered to run etcd: the [`NameClaim`] that the host held then.
+    /// The claim to its host name under which the agent wrote its offer to run etcd. Set only in
+    /// the event that reports the offer as written.
     claim: Option<NameClaim>,
 }
 

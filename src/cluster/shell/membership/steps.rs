@@ -166,9 +166,9 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
                 fault::point("volunteered");
                 return held;
             }
-            // The offer was not written, so retry. One possible cause is that this host's
-            // reservation of its name has expired in the store. Another task then reserves the name
-            // again.
+            // The offer was not written, so retry. For example, the write fails if the agent's
+            // claim to its host name has expired. A background task of this agent replaces an
+            // expired claim, so a later attempt can succeed.
             _ => tokio::time::sleep(AGAIN).await,
         }
     }

@@ -137,11 +137,11 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Keeps a host from creating a second cluster because it mistakes a seed for itself.
+/// Returns an error if a wrongly resolved seed would make this host create a second cluster.
 ///
-/// Suppose the only seed of h2 is h1, but on h2 the name h1 resolves to 127.0.1.1. A host ignores
-/// seeds that point to itself, and creates a cluster if no seed remains. So without this check, h2
-/// would create a cluster of its own.
+/// A host ignores seeds that point to its own address, and creates a cluster if no seed remains.
+/// Suppose the only seed of h2 is h1, but on h2 the name h1 resolves to 127.0.1.1. Without this
+/// check, h2 would ignore that seed and create a cluster of its own.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {

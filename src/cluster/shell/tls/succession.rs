@@ -20,8 +20,8 @@ use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, S
 use crate::cluster::tls::token::digest;
 use crate::store::{Op, Store, Txn};
 
-/// The first and the longest pause between retries during a CA replacement. A step can fail because
-/// another host has not done its part yet.
+/// The minimum and maximum pause before retrying a step of a CA replacement. The pause doubles
+/// after each failure. A step can fail because another host has not done its part yet.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
 /// Watches for a replacement of the cluster's CA, and does this host's share of the work. Runs

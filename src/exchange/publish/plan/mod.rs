@@ -93,13 +93,14 @@ pub struct PublishPlan {
     /// The transactions that write the records. Commit them in order. If one of them is not
     /// applied, plan again.
     pub txns: Vec<Txn>,
-    /// The transactions that delete separately stored large fields to which no record refers any
-    /// more. Commit them last.
+    /// The transactions that delete unused bodies. A body holds the large fields of an export, and
+    /// is unused once no record refers to it. Commit these transactions last.
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many exports stay unchanged in the store because their local resource has not started
-    /// its run yet. A new version of such an export is published only when that run starts.
+    /// How many exports keep their old version in the store for now. With `export: true`, this host
+    /// also applies the exported resource, and publishes the new version only when that run starts.
+    /// This ensures that the resource's predecessors have succeeded first.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -250,11 +251,11 @@ fn bad_name(name: &str) -> Option<String> {
     }
 }
 
-/// The store operations that bring this host's export records up to date.
+/// The writes and deletions that are needed to update this host's exports in the store.
 #[derive(Default)]
 pub(super) struct RecordChanges {
-    /// The writes for export fields that are too large to fit into the export's record. Such fields
-    /// are stored in pieces, and each operation writes one piece that the store lacks.
+    /// The operations that upload large fields. If the fields of an export do not fit into its
+    /// record, they are stored separately, in pieces. Each operation writes one missing piece.
     bodies: Vec<Op>,
     puts: Vec<Op>,
     deletes: Vec<Op>,

@@ -602,7 +602,8 @@ pub(crate) enum To {
     Labels(BTreeMap<String, Label>),
 }
 
-/// A test that the value of one host label must pass, or a test of whether the label exists.
+/// A condition on one label of a host. It checks either the label's value or whether the label
+/// exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub(crate) enum Label {
