@@ -250,9 +250,11 @@ impl Planner {
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
 
-    /// Updates the planner's pointer after the same graph file was parsed again into a new `Arc`.
-    /// The planner compares programs by pointer, so it would otherwise take `program` for a changed
-    /// one. The content of `program` must equal that of the program used for the last plan.
+    /// Makes the planner treat `program` as the program of the last plan. The two must have the
+    /// same content.
+    ///
+    /// Call this after parsing an unchanged graph file into a new `Arc`. The planner compares
+    /// programs by pointer, so the new `Arc` would otherwise count as a change.
     pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
         self.collector.program_is_now(program);
         if let Some(of) = &mut self.made_of {

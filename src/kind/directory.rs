@@ -100,8 +100,8 @@ struct Kept {
     turn: Asked,
 }
 
-/// Threads take a per-directory lock before they modify a directory. This enum tracks whether the
-/// thread has requested that lock for its cached directory.
+/// Whether a worker thread has requested the lock for the directory that it keeps open. The lock
+/// stops two threads from modifying the same directory at the same time.
 #[derive(Debug)]
 enum Asked {
     Not,
@@ -163,8 +163,10 @@ impl<'a> OpenDirectory<'a> {
     }
 
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
-    /// The cached handle is reused if it has the same path and the same confinement. Otherwise the
-    /// newly opened directory replaces it.
+    ///
+    /// The cached handle is reused if it was opened for the same parent directory and the same
+    /// `at.within` (the directory that the path must stay inside). Otherwise a new handle replaces
+    /// the cached one.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };

@@ -55,8 +55,8 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", FIELDS, build)
 };
 
-/// Returns the fields of a resource that removes this `kv` again: the same key, but no value. A
-/// `kv` without a value removes its key.
+/// Turns the fields of a `kv` resource into fields that remove its key from the store. The result
+/// has no `value` field, because a `kv` without a value removes its key.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.retain(|name, _| matches!(name, "key" | "mapped"));

@@ -77,7 +77,7 @@ fn a_glob_crosses_slashes_in_names_and_not_in_paths() {
 fn invalid_globs_and_regexes_are_rejected() {
     for wrong in ["", "[ab", "{a,b", "a]b}"] {
         if wrong == "a]b}" {
-            // In `a]b}`, only the unmatched `}` is a mistake, so test `ab}` instead.
+            // A lone `]` is allowed in a glob. Leave it out, to test only the unmatched `}`.
             assert!(Pattern::new(&Matcher::Glob("ab}".to_owned())).is_err());
             continue;
         }

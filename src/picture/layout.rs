@@ -130,8 +130,8 @@ fn settle(spots: &mut [Spot], columns: &[Vec<usize>], forward: bool) {
             free = y + half;
             pushed += y - wanted;
         }
-        // The loop above resolved overlaps by pushing spots (boxes and gaps for edges) downwards.
-        // To compensate, move the whole column up by the average distance of these pushes.
+        // The loop above resolved overlaps by pushing the items of the column downwards. To
+        // compensate, move the whole column up by the average distance of these pushes.
         let shift = pushed / (wanted.len().max(1) as f64);
         columns[column].iter().for_each(|at| spots[*at].y -= shift);
     }

@@ -49,8 +49,8 @@ impl Default for Export {
     }
 }
 
-/// The source of a field that is set with `recv`: another resource, and one of the values that it
-/// sends.
+/// Identifies a value that one resource receives from another resource. In a graph file, the key
+/// `recv` assigns such a value to a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receive {
     /// The resource that sends the value. It runs first.
@@ -64,9 +64,9 @@ pub struct Receive {
 pub struct ReceiveSpec {
     /// Where the value comes from.
     pub receive: Receive,
-    /// Where the graph file names the field that receives the value.
+    /// The position of the receiving field's name in the graph file.
     pub span: Span,
-    /// Where the graph file names the resource that sends the value.
+    /// The position of the sending resource's name in the graph file.
     pub from_span: Span,
 }
 

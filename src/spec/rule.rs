@@ -289,8 +289,8 @@ pub struct Wait {
 impl Wait {
     /// The longest time that a rule may wait: one hour.
     pub const MAX: Duration = Duration::from_secs(3_600);
-    /// If a rule does not set [`Wait::max`], it defaults to [`Wait::quiet`] times this factor,
-    /// but at most [`Wait::MAX`].
+    /// The factor for computing the default of [`Wait::max`]. The default is [`Wait::quiet`]
+    /// multiplied by this factor, but at most [`Wait::MAX`].
     pub const TIMES: u32 = 10;
 }
 

@@ -23,7 +23,8 @@ const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 /// this time.
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
-/// An event that [`follow`] sends to its caller, the reader.
+/// An event on the channel that [`follow`] returns. The receiver of these events is called the
+/// reader.
 #[derive(Clone, Debug)]
 pub enum FollowEvent {
     /// All entries whose keys start with the followed prefix. They replace the data from all

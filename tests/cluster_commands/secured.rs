@@ -242,8 +242,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // Replace the voter h3 with h4. Every voter receives the CA's key, so h3 is then a former voter
-    // that has had this key.
+    // The test needs a former voter that once received the CA's key. Every voter receives that key,
+    // including h3. So replace the voter h3 with h4.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

@@ -136,10 +136,12 @@ fn file_needs_at_most_five_system_calls() {
         return;
     }
     let (few, many) = (calls(100), calls(400));
-    // Creating a file (the phase `apply`) needs five system calls:
+    // The phase `apply` creates the files. Each file needs five system calls:
     // - Open the directory, and look up the target (2).
     // - Open a temporary file, read its mode, and rename it to the target (3).
-    // Checking it (`again`) needs three: open the directory, look up the target, and open it.
+    //
+    // The phase `again` only checks the files. Each file needs three system calls: open the
+    // directory, look up the target, and open the target.
     for (phase, most, at) in [("apply", 5.2, 0), ("again", 3.2, 1)] {
         let each = (many[at] as f64 - few[at] as f64) / 300.0;
         assert!(each <= most, "{phase}: {each:.1} a file ({} then {})", few[at], many[at]);

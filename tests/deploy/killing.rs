@@ -1,4 +1,4 @@
-//! Tests that kill `quorate deploy` or an agent in the middle of a deploy.
+//! These tests kill `quorate deploy` or an agent in the middle of a deploy.
 
 use std::fs;
 use std::process::{Command, Stdio};

@@ -18,11 +18,11 @@ use crate::support::etcd::etcd;
 use crate::support::process::Process;
 use crate::support::{LONG, PROGRAM, wait_with};
 
-/// `tests/compat` holds a state directory from an older version. These flags repeat the URLs that
-/// its agent used.
+/// The client and peer URLs for the agent under test. An older version of quorate used the same
+/// URLs when it wrote the state directory that is archived in `tests/compat`.
 const ADDRESSES: [&str; 4] =
     ["--client-urls", "http://127.77.0.1:23790", "--server-urls", "http://127.77.0.1:23800"];
-/// The graph in the sample from `tests/compat` manages files in this directory.
+/// The directory in which the archived graph (`site.yaml`) manages files.
 const FILES: &str = "/tmp/quorate-compat";
 
 fn unpack(folder: &Path) {

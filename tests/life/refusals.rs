@@ -158,7 +158,8 @@ fn port_in_use_is_rejected_with_its_owner() {
     assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
 }
 
-/// The agent must reject the port both on a new host and on an existing member.
+/// The agent must not start if its metrics port is in use. The test checks this on a new host, and
+/// again after the host has become a member.
 #[test]
 fn metrics_port_in_use_is_rejected_before_state_changes() {
     let host = Host::new("h1");

@@ -48,7 +48,8 @@ pub(crate) struct Agent {
     /// The time at which the agent made its shutdown plan, and whether the plan is to leave the
     /// cluster.
     plan: Option<(u64, bool)>,
-    /// Whether there had been no fault for a while when the agent was asked to stop.
+    /// True if the request to stop this agent came more than `SETTLED` milliseconds after the last
+    /// fault. By then, the controller has had time to notice that fault.
     pub(crate) calm: bool,
     /// Whether the agent no longer acts as controller and no longer refreshes its name claim.
     ceased: bool,
@@ -86,8 +87,9 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // A new agent can change whether a stopping host leaves the cluster. Record the time, so
-        // that `judge_plan` does not check the plans that were made before now.
+        // Another host may be shutting down, and may already have planned to leave the cluster or
+        // to stay. That plan did not count on the agent that starts here, so it may turn out wrong.
+        // Record the time, so that the test does not blame that host (see `judge_plan`).
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,

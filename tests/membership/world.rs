@@ -298,8 +298,8 @@ impl World {
         self.note(format_args!("{leader} leads"));
     }
 
-    /// Asks `member` for its status, from the side `group` of a network partition. Returns `None`
-    /// if the member is down or on the other side.
+    /// Asks `member` for its status. The parameter `group` says which side of a network partition
+    /// the request comes from. Returns `None` if the member is down or on the other side.
     pub(crate) fn probe(&self, group: u64, member: u64) -> Option<MemberStatus> {
         let host = self.host_of(member)?;
         if self.hosts[host].group != group || !self.runs(host) {
@@ -326,8 +326,8 @@ impl World {
         child.is_some_and(|child| child.caught_up_at <= self.now)
     }
 
-    /// Decides at random whether a request from host `i` succeeds, is lost, or gets no answer.
-    /// Returns `None` if the host cannot reach the leader.
+    /// Decides at random what happens to a request from host `i`: it succeeds, it never arrives, or
+    /// it is executed but the answer is lost. Returns `None` if the host cannot reach the leader.
     pub(crate) fn ask(&mut self, i: usize) -> Option<Luck> {
         if !self.led(i) {
             return None;
@@ -485,8 +485,8 @@ impl World {
                 return;
             }
         }
-        // Any other kind of fault also ends the current network partition, so that no partition
-        // lasts for ever.
+        // This fault was not a network partition, since that case returns above. Reconnect all
+        // hosts now, so that no earlier partition lasts for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 

@@ -64,9 +64,9 @@ pub(super) struct Host {
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
-    /// The etcd leases that keep exports from expiring after the host has stopped. An export can
-    /// ask to outlive its host by some seconds. The map has one lease for each such number of
-    /// seconds.
+    /// The etcd leases that keep the host's exports from expiring after the host has stopped. The
+    /// map key is a lifetime in seconds. For example, all exports that expire 60 seconds after the
+    /// host stops share the lease under the key 60.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether the store has the key `h/HOST`, which holds operator settings such as the host's
     /// labels.
@@ -86,8 +86,8 @@ pub(super) struct Host {
     pub(super) counted: Option<Sum>,
 }
 
-/// The part of an exporting host's state that decides which of its exports are live (not expired).
-/// An example is whether the host is online.
+/// Facts about an exporting host, such as whether the host is online. These facts decide which
+/// exports of the host have expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Shown {
     session: bool,
@@ -151,8 +151,8 @@ impl Host {
         self.dirty.retain(|address| slots.contains(&address.slot()));
     }
 
-    /// Replaces the exports in use by the host's latest exports, once all of those have been
-    /// received. Returns the addresses of all exports that may have appeared, changed or expired.
+    /// Switches to the latest version of the host's exports, if that version has arrived
+    /// completely. Returns the addresses of all exports that may have appeared, changed or expired.
     pub(super) fn settle(&mut self, followed: Option<&BTreeSet<ExportTopic>>) -> BTreeSet<Address> {
         let mut affected = BTreeSet::new();
         self.whole = self.is_complete(followed);
@@ -218,10 +218,12 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// A checksum that agents compare to check that they have the same view of the host `name`. It
-    /// covers the store revision of the host's export summary, whether the host is online and in
-    /// service, and whether all its exports have arrived. [`Summary`] adds up these checksums for
-    /// all hosts. `None` if the host has published no export summary.
+    /// Returns a checksum of the local agent's view of this host, or `None` if the host has
+    /// published no export summary. [`Summary`] adds up the checksums of all hosts, so that agents
+    /// can compare their views. The checksum covers:
+    /// - the host's name, and the store revision of its export summary
+    /// - whether the host is online and not decommissioned
+    /// - whether all of the host's exports have arrived
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
         let live = self.session_is_live() && !self.decommissioned;

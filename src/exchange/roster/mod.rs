@@ -141,9 +141,9 @@ impl Roster {
         self.settle()
     }
 
-    /// Chooses the large exports whose fields this host fetches. Such fields are stored outside the
-    /// export's record, and are fetched only if `wanting` accepts the export. Returns whether the
-    /// live exports have changed.
+    /// Sets the filter that decides which large exports to fetch in full. The fields of a large
+    /// export are stored outside its record. This host fetches them only if `wanting` accepts the
+    /// export. Returns whether the live exports have changed.
     pub fn want(&mut self, wanting: Wanting) -> bool {
         self.bodies.wanting = Some(wanting);
         let apart: Vec<Address> = self.apart().map(|(address, _)| address).collect();

@@ -103,8 +103,8 @@ pub(in crate::kind) struct DirEntry<'a> {
 }
 
 impl<'a> DirEntry<'a> {
-    /// The directory entry that `way` names. It borrows the directory handle and file name of
-    /// `way`.
+    /// Creates an entry that borrows the directory handle and the file name from an
+    /// [`OpenDirectory`].
     pub(in crate::kind) fn of(way: &'a OpenDirectory<'_>) -> Self {
         DirEntry { dir: way.dir(), name: way.name() }
     }

@@ -150,8 +150,9 @@ fn lexically_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf
         .collect()
 }
 
-/// The paths below the directory `path` that other resources manage. Unlike [`lexically_below`],
-/// this includes paths that lead into the directory through symbolic links.
+/// Finds the files in a directory tree that are managed by other resources. Returns their paths
+/// relative to `path`, the root of the tree. Unlike [`lexically_below`], also finds paths that lead
+/// into the tree through symbolic links.
 pub(super) fn managed_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     let mut all = lexically_below(path, managed);
     let Ok(real) = fs::canonicalize(path) else { return all };

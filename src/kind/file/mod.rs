@@ -152,7 +152,7 @@ fn inputs(fields: &Fields) -> &'static [&'static str] {
     }
 }
 
-/// Returns the fields of a resource that removes this `file` again: the same path with
+/// Turns the fields of a `file` resource into fields that remove the file: the same path with
 /// `state: absent`. A directory is removed only if it is empty.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let places = ["path", "dirname", "basename"];

@@ -382,11 +382,11 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Groups each step with the removal that makes room for it, as pairs `(removal, step)`. If no
-/// removal comes directly before a step, `removal` is `None`.
+/// Groups `actions` into pairs, so that removing an old file goes together with creating its
+/// replacement. For example, replacing a directory by a file gives the pair (remove the directory,
+/// write the file). The caller can thus delay the removal until the new file is completely written.
 ///
-/// For example, replacing a directory by a file gives one pair: remove the directory, and write the
-/// file. The caller can thus delay the removal until the new file is completely written.
+/// An action that does not directly follow a removal gives the pair `(None, action)`.
 pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Action>, &Action)> {
     let room = |at: usize| at.checked_sub(1).and_then(|before| actions.get(before));
     let last = actions.len().saturating_sub(1);

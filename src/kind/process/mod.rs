@@ -63,8 +63,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group to run as, by name or number. By default, the group of the user.
     pub group: Option<String>,
-    /// Has no effect, and remains only for backward compatibility. Messages about a command never
-    /// show its arguments, whatever the value.
+    /// Has no effect, and remains only for backward compatibility. Even if this field is false,
+    /// messages about a command never show the command's arguments.
     pub terse: bool,
 }
 

@@ -177,7 +177,8 @@ fn attribute<'v>(
     Ok(found)
 }
 
-/// Looks up the attribute `by` of an item. Unlike [`attribute`], fails if the attribute is missing.
+/// Looks up an attribute of `item`, and fails if the attribute is missing. The parameter `by` holds
+/// the attribute's name, as in [`attribute`].
 fn needed<'v>(run: &mut Run<'v>, item: &Val<'v>, by: &Option<Val<'v>>) -> Found<'v> {
     let found = attribute(run, item, by)?;
     let path = text(by)?.unwrap_or_default();

@@ -75,8 +75,9 @@ impl Access {
         Arc::new(Access { user, ..Access::default() })
     }
 
-    /// Sets the CA to trust and, with `own`, the client certificate and its key. All are in PEM
-    /// form.
+    /// Sets the certificates for TLS connections. The parameter `authority` is the certificate of
+    /// the trusted CA. The parameter `own` is an optional client certificate with its key. All are
+    /// in PEM format.
     pub fn set_tls(&self, authority: &str, own: Option<(&str, &str)>) {
         let options = TlsOptions::new().ca_certificate(Certificate::from_pem(authority));
         let options = match own {

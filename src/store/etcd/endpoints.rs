@@ -204,7 +204,8 @@ impl Endpoints {
         self.set(urls);
     }
 
-    /// Stops using the connection `bound`. Does nothing if another connection has replaced it.
+    /// Stops using the given connection. Does nothing if another connection has already replaced
+    /// it.
     pub fn fail(&self, bound: &Bound) {
         let mut inner = self.guard();
         if inner.active.as_ref().is_some_and(|a| a.serial == bound.serial) {

@@ -68,8 +68,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // Build the changed resources to check their fields. The other resources passed this check
-    // earlier: this line is reached only if the old text had no errors or warnings.
+    // Build the changed resources to check their fields. The other resources need no new check,
+    // because this function gets here only if the old text had no errors or warnings.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {

@@ -37,7 +37,8 @@ pub struct Piece<'a> {
     lines: usize,
     /// The list that contains the first entry of the piece. `None` for the first piece.
     above: Option<KeyPath<'a>>,
-    /// The YAML list that is cut at the end of this piece. `None` for the last piece.
+    /// The YAML list that continues from the end of this piece into the next piece. `None` for the
+    /// last piece.
     below: Option<KeyPath<'a>>,
 }
 
@@ -46,11 +47,12 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level keys in the parsed [`Piece`]. The field `kinds` holds the keys below
-    /// `resources`, such as `file`. Both lists omit the keys that [`KeyPath::heading`] added.
+    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Keys that were
+    /// only prepended for parsing (see [`KeyPath::heading`]) are left out, here and in `kinds`.
     keys: Vec<String>,
+    /// The keys below `resources`, such as `file`.
     kinds: Vec<String>,
-    /// Whether the parsed [`Piece`] starts inside a list of resources.
+    /// Whether this part of the graph file starts in the middle of a list of resources.
     goes_on: bool,
 }
 
@@ -141,8 +143,9 @@ impl<'a> KeyPath<'a> {
         (starts == [at] && dash == self.dash).then_some(())
     }
 
-    /// How many YAML values [`KeyPath::heading`] adds to a piece: one for the top-level map, and
-    /// two for each key (the key and its value).
+    /// The number of extra YAML nodes that the parser counts when [`KeyPath::heading`] is prepended
+    /// to a [`Piece`]. The top-level map is one node. Each prepended line, such as `file:`, adds
+    /// two more: a key and its value.
     fn values(self) -> usize {
         1 + 2 * self.keys().count()
     }
@@ -262,7 +265,8 @@ struct LineShape<'a> {
     /// The most recent top-level key, such as `resources` or `edges`.
     section: &'a str,
     kind: Option<(&'a str, usize)>,
-    /// The parent keys of the YAML list that the previous line belongs to, if any.
+    /// The YAML list that contains the previous line. `None` if that line is outside the lists of
+    /// resources and edges.
     way: Option<KeyPath<'a>>,
 }
 

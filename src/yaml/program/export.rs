@@ -197,8 +197,9 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
         }
         (HostSelector::Names(names), Some((_, Data::List(items)))) => {
             for (name, item) in names.iter().zip(items) {
-                // If `to` has an invalid pattern, that was already reported, and `names` holds the
-                // default instead. So check only names that appear in the file.
+                // Skip a name that differs from the entry in the graph file. This happens if the
+                // `to` list was already rejected with an error. Then `names` holds the default
+                // pattern `*`, which the user did not write.
                 let as_read = matches!(&item.data, Data::Scalar { text, .. } if text == name);
                 if as_read && HostName::parse(name).is_err() {
                     refuse(item.span, &format!("contains the pattern `{name}`"), sink);

@@ -23,8 +23,8 @@ struct Owners<'a> {
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// Limits the conflict check when many resources manage the same whole file or store key. Each
-/// resource is compared with at most this many of them, which keeps the check fast.
+/// Keeps the conflict check fast when many resources manage the same file or key. Each resource is
+/// compared with at most `COMPARED_MAX` entries of [`Owners::whole`].
 const COMPARED_MAX: usize = 20;
 
 /// Reports resources that manage the same file or store key, if they contradict or duplicate each

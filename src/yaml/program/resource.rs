@@ -136,7 +136,8 @@ struct Draft {
     hidden: Option<(bool, Span)>,
     exported: Option<(bool, Span)>,
     terms: Option<Terms>,
-    /// Where the graph file says `when: ready` in the resource's export settings, if it does.
+    /// The position of the export setting `when: ready` in the graph file. `None` if the resource
+    /// does not have that setting.
     ready: Option<Span>,
     hosts: Option<HostSelector>,
     fields: Fields,

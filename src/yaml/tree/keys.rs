@@ -38,7 +38,7 @@ impl Keys {
 pub(crate) enum NextValue {
     /// A key.
     Key,
-    /// The value that belongs to a key. The variant holds that key, which was just read.
+    /// The parser has just read the key stored in this variant, and now expects its value.
     Value(Key),
     /// The value of a merge key `<<`.
     Merge,

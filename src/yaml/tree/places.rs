@@ -10,8 +10,8 @@ use crate::diag::Span;
 /// that is mostly line breaks.
 pub(crate) struct Places {
     marks: Vec<Mark>,
-    /// The character index and the result of the last lookup. The next lookup is usually for a
-    /// character shortly after it.
+    /// Caches the last lookup, as a pair of the character index and the resulting [`Mark`]. The
+    /// next lookup is usually only a few characters further in the text, so it can start from here.
     last: Cell<(usize, Mark)>,
 }
 
@@ -57,8 +57,8 @@ impl Places {
         Places { marks, last: Cell::new((0, Mark { byte: 0, line: 1, line_start: 0 })) }
     }
 
-    /// Finds the byte offset and the line of the character at `index`. Characters are counted from
-    /// 0. An index past the end gives the end of the text.
+    /// Finds the byte offset and the line of the character at the zero-based `index`. An index past
+    /// the end gives the end of the text.
     fn mark(&self, text: &str, index: usize) -> Mark {
         let last = self.marks.len().saturating_sub(1);
         let at = (index / STRIDE).min(last);
