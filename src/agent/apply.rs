@@ -381,9 +381,9 @@ impl Agent {
         lacked && whole
     }
 
-    /// Triggers the resources that use `purge`, if the graph has just received the last exports
-    /// that it lacked. Pass the result of [`Self::completes`] as `just_now`. Call this only after
-    /// the engine has received the graph.
+    /// Reruns the resources that use `purge` if the graph has just become complete, which means
+    /// that no collected export is missing any more. Pass the result of [`Self::completes`] as
+    /// `just_now`. Call this only after the engine has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

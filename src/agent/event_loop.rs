@@ -218,9 +218,9 @@ impl Agent {
         }
     }
 
-    /// Publishes the exports that were waiting for their resource to start on this host. Such an
-    /// export must not be published before the resource's dependencies have succeeded. The start of
-    /// the resource proves that they have.
+    /// Publishes the delayed exports that are now ready. A resource with `export: true` also runs
+    /// on this host, and may be published only after its dependencies have succeeded. A resource
+    /// starts only after that success, so the agent publishes the export when the resource starts.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The default port.
 const PORT: u16 = 9233;
 
-/// The option that sets the address for serving metrics, and its alias.
+/// The two names of the option that sets the address for serving metrics.
 const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
 /// The subcommands of `run`. If one of them directly follows `--prometheus-listen`, it does not
 /// count as that option's value.

@@ -105,7 +105,8 @@ pub enum StartError {
     DataGone {
         /// The state directory.
         folder: PathBuf,
-        /// What is wrong with etcd's data, as a part of the error message, such as "is missing".
+        /// The part of the message that describes the problem with the data. An example is
+        /// "is missing".
         found: &'static str,
     },
     /// The state directory is a copy of a directory that another agent uses.
@@ -119,8 +120,8 @@ pub enum StartError {
         folder: PathBuf,
         /// The host whose directory was copied.
         host: String,
-        /// Where the original host runs etcd, as a part of the error message, such as
-        /// ` at http://10.0.0.7:2379`. Empty if the original host runs no etcd.
+        /// The part of the message that gives the etcd URL of `host`, such as
+        /// ` at http://10.0.0.7:2379`. Empty if that host runs no etcd.
         at: String,
     },
     /// Another agent uses the host name.

@@ -60,8 +60,8 @@ pub(super) enum InForce {
     Deploy(Option<RunningDeploy>, BTreeSet<String>),
 }
 
-/// Whether the resources of a new deploy have finished running. The task that follows deploys waits
-/// for them, and then checks that the host still reaches its cluster.
+/// Whether the resources of a new deploy have finished running. Once they have finished, a
+/// background task checks that the host still reaches its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Activity {
     Busy,
@@ -169,9 +169,8 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Reports whether all resources have run. After a new deploy, the task that follows deploys
-    /// waits for this report, up to a time limit. Then the task checks that the cluster is still
-    /// reachable.
+    /// Reports whether all resources have run. After a new deploy, a background task waits for this
+    /// report, up to a time limit. Then the task checks that the cluster is still reachable.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);

@@ -53,7 +53,8 @@ struct Running {
     v: u32,
     running: Option<Stored>,
     before: Option<Stored>,
-    /// The deploys after which this host lost contact with its cluster, the newest first.
+    /// The deploys that this host must not apply again. The host lost contact with its cluster
+    /// after applying each of them. The newest comes first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     abandoned: Vec<RunningDeploy>,
 }

@@ -80,7 +80,8 @@ impl Completeness {
         settled && self.was_read(view, interest) && (self.is_live || hears_itself())
     }
 
-    /// Whether a directory with `purge` is waiting, because more exports may still arrive.
+    /// Whether the agent is delaying the `purge` of a directory to give missing exports time to
+    /// arrive.
     pub(in crate::agent) fn holds_up_a_purge(&self) -> bool {
         self.settles_at.is_some() && self.is_lacking && self.has_waiting_purge
     }

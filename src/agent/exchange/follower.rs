@@ -43,8 +43,8 @@ pub(super) struct OwnRecords {
     pub(super) current: bool,
     /// How many times the connection to the store was lost.
     pub(super) losses: u64,
-    /// The latest known revision of the publisher records. Each host has one such record, which
-    /// summarizes all its exports.
+    /// The newest store revision that the watch on the publisher records has seen. A publisher
+    /// record summarizes all exports of one host.
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
@@ -57,8 +57,8 @@ pub(super) struct OwnRecords {
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// Some exports stay published for a set number of seconds after this host goes offline. This
-    /// maps each such number to its lease.
+    /// The etcd leases that keep exports published for a while after this host goes offline. The
+    /// map key is that extra time in seconds.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
@@ -218,7 +218,7 @@ impl Follower {
         }
     }
 
-    /// Starts to watch the records that `of` names, unless they are already watched.
+    /// Starts to watch a group of records, unless the group is already watched.
     fn follow(&mut self, of: Followed) {
         if self.parts.contains_key(&of) {
             return;

@@ -150,8 +150,9 @@ impl Exchange {
         });
     }
 
-    /// Returns the number of exports that are waiting for their resource to start on this host.
-    /// Such an export is published only after the resource's dependencies have succeeded.
+    /// Returns the number of delayed exports. A resource with `export: true` also runs on this
+    /// host. Its export is delayed until its dependencies have succeeded and the resource starts to
+    /// run.
     pub(in crate::agent) fn awaited(&self) -> usize {
         self.awaited.len()
     }

@@ -115,8 +115,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many exports have an update that is not published yet, so the store still has their old
-    /// content. An update is published only when the exported resource starts to run on this host.
+    /// How many delayed exports still have an earlier version in the store. A resource with
+    /// `export: true` also runs on this host, and its export is delayed until that run starts.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
@@ -127,9 +127,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// Counts the exports that are either published or not due yet. An export is not due while it
-    /// waits for its resource to start on this host. The parameter `awaited` is the number of these
-    /// waiting exports.
+    /// Counts the exports that are published or deliberately delayed. A resource with
+    /// `export: true` also runs on this host, and its export is delayed until that run starts. The
+    /// parameter `awaited` is the number of delayed exports.
     ///
     /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {

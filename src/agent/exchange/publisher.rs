@@ -79,8 +79,8 @@ struct PublisherState {
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// A large export is stored in numbered chunks. This maps the digest of each such export to the
-    /// numbers of the chunks in the store. `None` if the chunks have to be looked up.
+    /// A large export is stored in chunks. This maps the digest of each such export to the indexes
+    /// of the chunks that are in the store. `None` while the indexes are unknown.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
     /// True if the store is known to hold exactly the wanted exports. A change on either side
@@ -95,8 +95,9 @@ struct PublisherState {
     /// The last time at which the publisher wrote exports, or could not write them because the
     /// encryption keys were not known yet.
     exported_at: Option<Instant>,
-    /// How many lost connections `check_convergence` has already handled. After each further loss,
-    /// it checks the store again, because the store may have been restored meanwhile.
+    /// How many times the connection to the store had been lost when `check_convergence` last ran.
+    /// The store may be restored from a snapshot during an outage. So after each new outage, that
+    /// method checks that this host's convergence record is still there.
     losses: u64,
     /// The moment at which this host's convergence status changed, if the change is not written
     /// yet. The next field, `busy_since`, is the moment at which the host became busy.
@@ -206,8 +207,8 @@ impl Publisher {
         }
     }
 
-    /// Compares this host's records in the store with the wanted state, and makes the next write
-    /// that brings them closer.
+    /// Compares this host's records in the store with the wanted state. If there is a difference,
+    /// makes the next write towards the wanted state.
     async fn step(
         &self,
         state: &mut PublisherState,

@@ -19,11 +19,12 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// The set in which to look up this host's own public key. Once the field `all` is set, both
-    /// fields hold the same keys.
+    /// The keys read so far, used to check whether the store has this host's public key. At first,
+    /// the agent reads no other host's key. Once the agent has read the keys of all hosts, this
+    /// field holds them too.
     pub(super) own: Option<Arc<Keys>>,
-    /// The public key of each host. These keys are read only once this host has an export to
-    /// encrypt.
+    /// The public key of each host. The agent does not fetch these keys until this host has an
+    /// export to encrypt.
     pub(super) all: Option<Arc<Keys>>,
 }
 

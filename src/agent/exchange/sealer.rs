@@ -56,7 +56,7 @@ impl Sealer {
         }
     }
 
-    /// Whether this host has encrypted exports, as of the last call of `seal`.
+    /// Whether any export of this host is encrypted, as of the last call of `seal`.
     pub(super) fn seals(&self) -> bool {
         self.last.is_some()
     }

@@ -49,8 +49,8 @@ struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// How long the resource must stay idle before its count of runs in quick succession restarts
-    /// at zero.
+    /// How long the resource must stay idle before the agent forgets its recent runs and stops
+    /// delaying it.
     ///
     /// Suppose two agents keep undoing each other's changes, and both already delay their runs.
     /// While the other agent waits, this resource is idle, although the conflict continues. So the

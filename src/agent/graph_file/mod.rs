@@ -28,9 +28,8 @@ pub(super) struct GraphFile {
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
     pub(super) error: Option<String>,
-    /// The digest that the exports had when the newest version of the graph file failed to compile.
-    /// An export may have caused the failure, so the agent tries the file again when the digest
-    /// changes.
+    /// Set if the graph file failed to compile. The value is a hash of the exports at that time. An
+    /// export may have caused the failure, so the agent tries the file again when the hash changes.
     pub(super) refused_with: Option<String>,
     /// The newest version of the file was rejected, and the previous program is active again.
     pub(super) is_reverted: bool,

@@ -33,9 +33,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// The maximum total size in bytes of the large exports whose fields are included in a list of
-/// exports. Exports that do not fit are listed without their fields. The limit helps to keep the
-/// whole answer below 64 MiB, which is the most that a client reads.
+/// How many bytes of large exports one listing may include. If a large export does not fit, it is
+/// listed without its fields. The limit helps to keep the whole answer below 64 MiB, which is the
+/// most that a client reads.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.

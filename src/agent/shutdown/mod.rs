@@ -88,8 +88,9 @@ impl Shutdown {
         stage.exit_code(self.code)
     }
 
-    /// The time at which `--max-runtime` expires, or at which the agent stops waiting for runs that
-    /// hang.
+    /// Returns the time at which the next time limit expires. Before the shutdown, that limit is
+    /// `--max-runtime`. After `--max-runtime` has expired, a second limit ends the wait for runs
+    /// that hang.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }

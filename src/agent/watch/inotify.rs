@@ -483,7 +483,7 @@ async fn until(at: Option<Instant>) {
 struct Pending {
     order: VecDeque<u64>,
     known: HashSet<u64>,
-    /// The queued watch IDs whose event is about a file that may still be open for writing.
+    /// The IDs in the queue for which the changed file may still be open for writing.
     unclosed: HashSet<u64>,
 }
 

@@ -43,8 +43,7 @@ impl Mounted {
         self.ids.entry(wd).or_default().insert(id);
     }
 
-    /// Returns the IDs under which callers have registered the file with the inotify descriptor
-    /// `wd`.
+    /// Returns the watch IDs that use the inotify watch descriptor `wd`.
     pub(super) fn ids(&self, wd: Wd) -> impl Iterator<Item = u64> {
         self.ids.get(&wd).into_iter().flatten().copied()
     }

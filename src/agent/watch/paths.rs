@@ -87,8 +87,8 @@ struct Dir {
     /// has any references, it holds one to its parent `/a`, and so on. A watch on a directory's
     /// entries holds a reference to that directory itself.
     requests: usize,
-    /// How many recursive watches ([`Scope::Tree`]) have found this directory below their path. A
-    /// recursive watch on `/a` counts for `/a/b`, but not for `/a` itself.
+    /// How many recursive watches ([`Scope::Tree`]) include this directory as a subdirectory. For
+    /// example, a recursive watch on `/a` adds 1 to this field for `/a/b`, but not for `/a` itself.
     found: usize,
     /// For each file name in this directory, the watch IDs that receive the events of that file.
     names: HashMap<Box<OsStr>, IdSet>,
@@ -153,8 +153,9 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// Counts the paths in `dirs` by their last component. Most inotify events are about a plain
-    /// file. If the file's name is missing from this map, the search in `dirs` can be skipped.
+    /// How many of the tracked directories have each name. For example, `/a/x` and `/b/x` give the
+    /// name `x` a count of 2. Most inotify events are about a plain file. If an event's file name
+    /// is not in this map, the search for a matching directory can be skipped.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.

@@ -22,8 +22,9 @@ const EVENT_MAX: usize = 16 + 256;
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The shortest pause between reads of the inotify queue. The reader pauses while events are
-/// irrelevant, so that the agent can rename several files without waking the reader each time.
+/// The shortest pause between reads of the inotify queue. Pauses begin after a burst of irrelevant
+/// events, which the agent itself can cause by renaming files. Even the shortest pause covers
+/// several renames, so the reader does not wake up for each one.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while
@@ -37,7 +38,8 @@ const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
 pub(super) struct InotifyQueue {
-    /// The inotify instance to read from. `None` if registering it with Tokio failed after a pause.
+    /// The inotify instance to read from. To pause reading, the queue unregisters the instance from
+    /// Tokio, and registers it again afterwards. `None` if that registration has failed.
     queue: Option<Queue>,
     buffer: Vec<u8>,
     /// How many reads in a row were irrelevant. A read is irrelevant if none of its events concerns

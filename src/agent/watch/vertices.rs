@@ -74,8 +74,8 @@ struct Tick {
     epoch: u64,
 }
 
-/// Reports to a vertex that something it watches has changed, or that its watches have failed or
-/// work again.
+/// A notification from the watches of one vertex. It reports a change to something that is watched,
+/// or the failure or recovery of the watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WatchNews {
     /// The vertex that this watch belongs to.

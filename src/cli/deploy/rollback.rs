@@ -18,8 +18,8 @@ use crate::ident::{HostName, shown};
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
     // First choose which deploys to undo, and only then take the deploy lock. Suppose two people
     // roll back deploy 7 at the same time. Both choose 7, and the second command fails because the
-    // deploys have changed. In the opposite order, the second command would undo deploy 6 by
-    // mistake.
+    // deploys have changed. If the commands took the lock before choosing, the second command would
+    // undo deploy 6 by mistake.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;

@@ -193,8 +193,8 @@ impl NewDeploy<'_> {
         writer: &Writer,
         known: &mut Known,
     ) -> Result<(u64, Option<Upload<'_>>), CommandError> {
-        // Another command may have deployed since this command checked its files for mistakes. In
-        // that case, check the files again.
+        // This command checked the files for mistakes before it took the lock. If another command
+        // has deployed in the meantime, check the files again.
         if read_deploys(&*self.connected.store).await? != known.deploys {
             *known = Known::read(&*self.connected.store).await?;
             self.check(known).await?;

@@ -115,8 +115,9 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// The values that the fields `cured` and `drained` had before the latest cleanup was planned.
-    /// If that cleanup fails, [`SpaceHistory::failed`] restores them.
+    /// A backup of the fields `cured` (when a full store was last cleaned up) and `drained`
+    /// (whether that cleanup removed all history). The backup is made before each new plan. If the
+    /// plan fails, [`SpaceHistory::failed`] restores both fields.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,

@@ -63,9 +63,8 @@ pub fn next(end: EtcdExit) -> AfterExit {
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
-        // This host's etcd was started with a different member list than another member has. That
-        // other member may have just restarted and be briefly out of date. So rejoin only after
-        // repeated failures.
+        // This host's etcd and another member disagree about the member list. The other member may
+        // have just restarted and be briefly out of date. So rejoin only after repeated failures.
         Cause::Logged(Class::StaleList) if last => AfterExit::Rejoin("stale"),
         Cause::Logged(Class::Amnesia | Class::Disk) if member && end.others => AfterExit::GiveUp,
         // A single panic may be transient. After five panics in a row, assume that the data are

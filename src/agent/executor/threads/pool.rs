@@ -121,9 +121,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
         Pool { shared: Arc::new(shared) }
     }
 
-    /// Gives the pool a handle to the agent's event loop, a future that waits in
-    /// [`Pool::finished`]. From now on, a pool thread delivers results by polling that future
-    /// directly.
+    /// Connects the pool to the agent's event loop. The event loop is a future, and waits for
+    /// results in [`Pool::finished`]. From now on, a pool thread delivers results by polling the
+    /// event loop directly.
     pub(crate) fn set_loop(&self, agent_loop: Weak<dyn LoopPoll>) {
         // There is only one loop, so this is set once.
         self.shared.agent_loop.set(agent_loop).ok();
@@ -283,8 +283,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // This thread's cache, and the number of the last job that was submitted before the cache
-        // was created. A later job needs fresher data, so it gets a new cache.
+        // Each thread has a cache, for example of open directories. A job must not use a cache that
+        // was created before the job was submitted, because the data could be outdated. So the
+        // `u64` holds the highest job number that may use this cache.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);

@@ -31,8 +31,9 @@ const PROGRESS: Duration = Duration::from_secs(60);
 /// failed leader, and cannot know how long the learner has been ready. Waiting would delay every
 /// such failover.
 const STABLE: Duration = Duration::from_secs(10);
-/// The controller removes voters that were added manually, but only after this delay. The delay
-/// gives the operator time to start the voter.
+/// How long the controller leaves a manually added voter alone, because the operator may still be
+/// about to start it. After this time, the controller removes the voter even if it is running,
+/// because no agent manages it.
 const STRANGER: Duration = Duration::from_secs(60);
 
 /// This host's settings for membership decisions.
@@ -280,10 +281,11 @@ fn is_older(seen: &Topology, host: &str) -> bool {
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
-/// Whether the host now has a different state directory than when it started this etcd member.
+/// Whether the host's state directory was replaced after the host started this etcd member.
 ///
-/// Each state directory has a random instance ID. The member's name ends in the first 8 characters
-/// of the original ID. So if the host's agent reports another ID, the directory was replaced.
+/// Each state directory has a random instance ID. The agent uses the first 8 characters of that ID
+/// as the suffix of the member's name. So if the agent now reports an ID that does not match the
+/// suffix, the directory was replaced.
 fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     let other =
         |instance: &str| instance.get(..8).is_some_and(|short| !member.name.ends_with(short));

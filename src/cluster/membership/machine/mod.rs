@@ -68,7 +68,8 @@ pub(super) enum Stage {
         until: Duration,
     },
     Spawning,
-    /// etcd runs, but has not yet reported a leader and the expected cluster ID and member ID.
+    /// etcd is running. The state machine waits until etcd reports three things: a leader, the
+    /// expected cluster ID and the expected member ID.
     Starting {
         since: Duration,
         /// The time at which the state machine last checked whether etcd still has no leader.
@@ -262,9 +263,10 @@ impl Membership {
                 self.run(now)
             }
             Stage::Seeking if self.serves => {
-                // Each spare writes an offer to run etcd, and the controller uses the age of the
-                // offers as a tie-breaker: the oldest wins. After a failed join, date this host's
-                // offer to the current time, so that other spares are tried first.
+                // Each spare writes an offer to run etcd. Among equally suitable spares, the
+                // controller picks the one with the oldest offer. After a failed join, give this
+                // host's offer the current time. It is then the newest offer, so other spares are
+                // tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),

@@ -59,8 +59,7 @@ const KINDS: [Host; 15] = [
     learner(true, true, true),
     learner(false, false, true),
 ];
-/// The array [`KINDS`] lists the possible states of a host. From this index on, all of them are
-/// states of a learner.
+/// The index of the first learner state in [`KINDS`]. All later entries are learner states too.
 const LEARNERS: usize = 10;
 
 /// The settings of the cluster.
