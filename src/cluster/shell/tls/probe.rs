@@ -23,6 +23,9 @@ use crate::store::etcd::{Access, ChannelOptions};
 /// The timeout for connecting to a seed and completing the TLS handshake. After a timeout, the
 /// probe reports no error for that seed.
 const HANDSHAKE: Duration = Duration::from_secs(1);
+/// The timeout for a login with a password. etcd checks passwords with bcrypt, which can take more
+/// than a second on a busy machine.
+const LOGIN: Duration = Duration::from_secs(5);
 /// How long to wait for a rejection after the handshake. In TLS 1.3, the server checks the client's
 /// certificate only after the client has finished the handshake.
 const SECOND_THOUGHTS: Duration = Duration::from_millis(300);
@@ -177,7 +180,7 @@ async fn speaks_http(seed: &Url) -> bool {
 async fn password(seed: &Url, access: &Access) -> Option<TlsError> {
     const REFUSED: [i32; 3] = [3, 9, 16];
     let user = access.user()?.to_owned();
-    let answer = access.connect(&seed.text, ChannelOptions::default(), HANDSHAKE).await;
+    let answer = access.connect(&seed.text, ChannelOptions::default(), LOGIN).await;
     match answer {
         Err(EtcdError::GRpcStatus(status)) if REFUSED.contains(&(status.code() as i32)) => {
             let why = status.message().to_owned();
