@@ -56,7 +56,7 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
     Explain(ExplainArgs),
-    /// Accept the loss of exports. Until you do, this host applies its saved copies of them
+    /// Accept that exports have disappeared from the store, and stop waiting for them
     Accept(AcceptArgs),
 }
 
@@ -74,8 +74,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Accept the loss of exports for this collect rule. The rule then applies only the exports
-    /// that are still in the store
+    /// Name of a collect rule that is waiting because too many exports have disappeared (see
+    /// `max_drop`). The rule continues with the remaining exports
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the exports that are in the store now, even if the store was replaced or holds older

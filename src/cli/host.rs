@@ -41,9 +41,9 @@ Examples:
 STATE is `present` if the host's agent is connected to the store, and `gone` otherwise. A host \
 that was taken out of service is shown as `decommissioned`. After an agent has stopped, its host \
 stays `present` for up to a minute. A stopped host disappears from the list if it has no labels \
-and no exports. Decommissioned hosts are always listed. The JSON output has the keys `host`, \
-`present`, `decommissioned`, `labels`, `exports` and `sealable`. The key `sealable` is true if the \
-host can receive encrypted exports.";
+and no exports. Decommissioned hosts are always listed. In the JSON output, each host has the keys \
+`host`, `present`, `decommissioned`, `labels`, `exports` and `sealable`. The key `sealable` is \
+true if the host can receive encrypted exports.";
 
 #[derive(Subcommand)]
 enum Verb {

@@ -14,7 +14,7 @@ use crate::ident::HostName;
 
 const HELP: &str = "\
 The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, --client-urls or \
---server-urls. Otherwise, it runs standalone and shares nothing with other hosts.
+--server-urls. Otherwise, it runs standalone and keeps its store in memory.
 
 If you stop the agent with SIGTERM, the host stays a member of the cluster. With SIGINT (ctrl-c), \
 the host leaves the cluster.

@@ -75,12 +75,7 @@ fn a_glob_crosses_slashes_in_names_and_not_in_paths() {
 
 #[test]
 fn invalid_globs_and_regexes_are_rejected() {
-    for wrong in ["", "[ab", "{a,b", "a]b}"] {
-        if wrong == "a]b}" {
-            // A lone `]` is allowed in a glob. Leave it out, to test only the unmatched `}`.
-            assert!(Pattern::new(&Matcher::Glob("ab}".to_owned())).is_err());
-            continue;
-        }
+    for wrong in ["", "[ab", "{a,b", "ab}"] {
         assert!(Pattern::new(&Matcher::Glob(wrong.to_owned())).is_err(), "{wrong:?}");
     }
     for wrong in ["(", "a)|(b", "[", &"a".repeat(257), "(a{1000}){1000}"] {

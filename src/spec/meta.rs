@@ -135,7 +135,7 @@ pub struct Semaphore {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SemaphoreError {
     /// The lock's name is empty, as in `:3`.
-    #[error("a lock needs a name; write NAME or NAME:COUNT")]
+    #[error("a lock needs a name")]
     Empty,
     /// There is a number in place of the name.
     #[error("the name of a lock cannot be a number")]

@@ -9,7 +9,7 @@ use super::support::Site;
 
 /// The usual sleep time of a command in the test graphs, in milliseconds. It replaces the ten
 /// seconds that the same commands sleep in mgmt's examples.
-const TEN: u32 = 500;
+const SLEEP: u32 = 500;
 
 /// How many seconds longer than its critical path a graph may run on a busy machine.
 /// `cargo xtask bench timing` measures the real overhead.
@@ -111,48 +111,55 @@ impl Done {
 #[test]
 fn chain_of_three_commands_runs_in_order() {
     let steps = Steps {
-        steps: &[("one", TEN), ("two", TEN), ("three", TEN), ("alone", TEN)],
+        steps: &[("one", SLEEP), ("two", SLEEP), ("three", SLEEP), ("alone", SLEEP)],
         edges: &[("one", "two"), ("two", "three")],
         more: "",
     };
     let done = steps.run(&[]);
     done.beside("one", "alone");
-    done.took("exec1", 3 * TEN);
+    done.took("exec1", 3 * SLEEP);
 }
 
 #[test]
 fn chain_of_two_commands_runs_in_order() {
-    let steps = Steps { steps: &[("one", TEN), ("two", TEN)], edges: &[("one", "two")], more: "" };
-    steps.run(&[]).took("exec1a", 2 * TEN);
+    let steps =
+        Steps { steps: &[("one", SLEEP), ("two", SLEEP)], edges: &[("one", "two")], more: "" };
+    steps.run(&[]).took("exec1a", 2 * SLEEP);
 }
 
 #[test]
 fn guard_runs_before_its_command() {
     let guard = "    ifshell: /bin/sh\n    ifcmd: date +%s%N > DIR/guard\n";
     let steps =
-        Steps { steps: &[("one", TEN), ("two", TEN)], edges: &[("one", "two")], more: guard };
+        Steps { steps: &[("one", SLEEP), ("two", SLEEP)], edges: &[("one", "two")], more: guard };
     let done = steps.run(&[]);
     assert!(done.moment("guard") <= done.start("two"), "the guard ran first");
-    done.took("exec1b", 2 * TEN);
+    done.took("exec1b", 2 * SLEEP);
 }
 
 #[test]
 fn both_sides_of_a_diamond_run_at_once() {
     let steps = Steps {
-        steps: &[("top", TEN), ("left", TEN), ("right", TEN), ("end", TEN), ("alone", TEN * 3 / 2)],
+        steps: &[
+            ("top", SLEEP),
+            ("left", SLEEP),
+            ("right", SLEEP),
+            ("end", SLEEP),
+            ("alone", SLEEP * 3 / 2),
+        ],
         edges: &[("top", "left"), ("top", "right"), ("left", "end"), ("right", "end")],
         more: "",
     };
     let done = steps.run(&[]);
     done.beside("left", "right");
     done.beside("top", "alone");
-    done.took("exec2", 3 * TEN);
+    done.took("exec2", 3 * SLEEP);
 }
 
 /// A chain of three commands, and one independent command. Names such as `pkg10` suggest a package
 /// or a service, but every step is an exec.
 const NAMED: Steps<'_> = Steps {
-    steps: &[("pkg10", TEN), ("svc10", TEN), ("exec10", TEN), ("pkg15", TEN * 3 / 2)],
+    steps: &[("pkg10", SLEEP), ("svc10", SLEEP), ("exec10", SLEEP), ("pkg15", SLEEP * 3 / 2)],
     edges: &[("pkg10", "svc10"), ("svc10", "exec10")],
     more: "",
 };
@@ -161,7 +168,7 @@ const NAMED: Steps<'_> = Steps {
 fn package_like_names_have_no_meaning() {
     let done = NAMED.run(&[]);
     done.beside("pkg10", "pkg15");
-    done.took("exec3", 3 * TEN);
+    done.took("exec3", 3 * SLEEP);
 }
 
 #[test]
@@ -169,7 +176,7 @@ fn semaphore_of_one_runs_one_command_at_a_time() {
     let steps = Steps { more: "    meta: {sema: ['mylock:1']}\n", ..NAMED };
     let done = steps.run(&[]);
     assert_eq!(steps.at_once(&done), 1);
-    done.took("exec3-sema", 3 * TEN + TEN * 3 / 2);
+    done.took("exec3-sema", 3 * SLEEP + SLEEP * 3 / 2);
 }
 
 #[test]
@@ -186,27 +193,27 @@ fn resource_without_edges_does_not_delay_others() {
 #[test]
 fn command_waits_for_all_three_predecessors() {
     let steps = Steps {
-        steps: &[("a", TEN), ("b", TEN), ("c", TEN), ("end", TEN), ("alone", TEN)],
+        steps: &[("a", SLEEP), ("b", SLEEP), ("c", SLEEP), ("end", SLEEP), ("alone", SLEEP)],
         edges: &[("a", "end"), ("b", "end"), ("c", "end")],
         more: "",
     };
     let done = steps.run(&[]);
     assert!(steps.at_once(&done) >= 4, "three commands and the separate one run at once");
-    done.took("graph9", 2 * TEN);
+    done.took("graph9", 2 * SLEEP);
 }
 
 /// Three commands run before one central command, and three more run after it. The command `alone`
 /// has no edges.
 const FANS: Steps<'_> = Steps {
     steps: &[
-        ("a", TEN),
-        ("b", TEN),
-        ("c", TEN),
-        ("middle", TEN),
-        ("x", TEN),
-        ("y", TEN),
-        ("z", TEN),
-        ("alone", TEN * 3 / 2),
+        ("a", SLEEP),
+        ("b", SLEEP),
+        ("c", SLEEP),
+        ("middle", SLEEP),
+        ("x", SLEEP),
+        ("y", SLEEP),
+        ("z", SLEEP),
+        ("alone", SLEEP * 3 / 2),
     ],
     edges: &[
         ("a", "middle"),
@@ -224,12 +231,12 @@ fn fan_in_and_fan_out_run_in_three_steps() {
     let done = FANS.run(&[]);
     done.beside("x", "y");
     done.beside("y", "z");
-    done.took("graph10", 3 * TEN);
+    done.took("graph10", 3 * SLEEP);
 }
 
 #[test]
 fn global_semaphore_limits_all_resources() {
     let done = FANS.run(&["--sema", "2"]);
     assert_eq!(FANS.at_once(&done), 2);
-    done.took("sema-1", 4 * TEN);
+    done.took("sema-1", 4 * SLEEP);
 }

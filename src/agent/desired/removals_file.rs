@@ -26,7 +26,7 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     if pending.is_none() {
         tracing::warn!(
             path = %path.display(),
-            "ignoring the damaged list of collected resources that must be removed"
+            "ignoring a damaged file that lists the resources of `gone: remove` rules"
         );
     }
     pending.unwrap_or_default()
@@ -50,7 +50,7 @@ pub(in crate::agent) async fn keep(
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot save the list of collected resources that must be removed"
+                "cannot save the list of resources collected with `gone: remove`"
             );
         }
     }

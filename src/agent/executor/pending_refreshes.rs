@@ -27,8 +27,8 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "skipping the refreshes that were pending at the last stop: cannot delete the file \
-             that lists them"
+            "cannot delete the file of pending refreshes; the agent ignores this file, since it \
+             would otherwise repeat the refreshes at every start"
         );
         return Vec::new();
     }

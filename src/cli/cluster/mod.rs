@@ -33,7 +33,7 @@ Exit codes:
   0  done
   1  no agent answers, or another error occurred
   2  invalid command line
-  3  the agent rejected the command
+  3  the command was rejected; the error message says why
   4  not finished in time";
 
 const EXAMPLES: &str = "\
@@ -63,7 +63,7 @@ Exit codes:
   0  done
   1  no agent answers, or another error occurred
   2  invalid command line
-  3  the agent rejected the command
+  3  the command was rejected; the error message says why
   4  not finished in time";
 
 /// Arguments of `cluster`.

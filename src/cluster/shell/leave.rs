@@ -294,8 +294,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "the cluster will have no leader until this host is back; to avoid this next time, run \
-             `quorate cluster leave`, which hands the cluster over to another host"
+            "the cluster will have no leader until this host is back; before a long absence, hand \
+             the cluster over to another host with `quorate cluster leave`"
         );
     }
     false

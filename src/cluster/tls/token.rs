@@ -188,7 +188,7 @@ pub enum JoinRefusal {
         deployer: bool,
     },
     /// The request has neither a token nor a valid certificate for the requesting host.
-    #[error("the host sent neither a join token nor a valid certificate")]
+    #[error("the host sent neither a join token nor a valid certificate for its own name")]
     Stranger,
     /// The host is not a member, but requested a member certificate or the CA's key.
     #[error(

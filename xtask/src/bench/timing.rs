@@ -13,14 +13,14 @@ use super::table::Spread;
 
 /// The usual sleep time of a command in the benchmark's graphs. The graphs come from the examples
 /// of the mgmt project, and this shorter time replaces their ten-second sleeps.
-const TEN: Duration = Duration::from_millis(500);
+const SLEEP: Duration = Duration::from_millis(500);
 /// The goal for the overhead, which is the run time of a graph minus its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
 /// The maximum number of rounds. It is low, because each run of a graph takes seconds.
 const ROUNDS_MAX: u32 = 5;
 
 /// A graph whose run time is measured. Each step is a command that sleeps for a multiple of the
-/// duration [`TEN`].
+/// duration [`SLEEP`].
 struct Timing {
     name: &'static str,
     steps: &'static [(&'static str, f64)],
@@ -28,7 +28,7 @@ struct Timing {
     /// Whether a semaphore lets only one step run at a time.
     lock: bool,
     /// The total sleep time along the graph's critical path, as a multiple of the usual sleep time
-    /// of one command ([`TEN`], 500 ms).
+    /// of one command ([`SLEEP`], 500 ms).
     path: f64,
 }
 
@@ -89,7 +89,7 @@ pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
             excess.push(timing.measure(agent)?);
         }
         worst = worst.max(excess.iter().copied().max().unwrap_or_default());
-        let path = TEN.mul_f64(timing.path).as_millis();
+        let path = SLEEP.mul_f64(timing.path).as_millis();
         let spread = Spread::of(&excess).map_or_else(|| "nothing".into(), |it| it.to_string());
         println!("{:10} {path:7}          {spread}", timing.name);
     }
@@ -117,7 +117,7 @@ impl Timing {
         if !status.success() {
             bail!("{}: the agent ended with {status}", self.name);
         }
-        let path = TEN.mul_f64(self.path);
+        let path = SLEEP.mul_f64(self.path);
         took.checked_sub(path).with_context(|| {
             format!("{}: the run took {took:?}, less than its critical path of {path:?}", self.name)
         })
@@ -126,7 +126,7 @@ impl Timing {
     fn graph(&self) -> String {
         let mut text = format!("graph: {}\nresources:\n  exec:\n", self.name);
         for (name, tens) in self.steps {
-            let seconds = TEN.mul_f64(*tens).as_secs_f64();
+            let seconds = SLEEP.mul_f64(*tens).as_secs_f64();
             text.push_str(&format!("  - name: {name}\n    cmd: sleep {seconds}\n"));
             if self.lock {
                 text.push_str("    meta: {sema: ['lock:1']}\n");

@@ -129,10 +129,7 @@ fn of_authority(
         None => authority::key().map_err(|why| failed(credentials, why))?,
     };
     if issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags)) {
-        tracing::warn!(
-            "requesting a new certificate, because the join token names a CA that did not issue \
-             the current one"
-        );
+        tracing::warn!("the join token is for a new CA; requesting a certificate from that CA");
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
         issued = None;
     }
