@@ -99,7 +99,7 @@ fn addresses_of_other_hosts_are_rejected() {
 fn contradicting_and_incomplete_flags_are_rejected() {
     let host = Host::new("h1");
     let mixed = format!(
-        "{} does not use TLS, but https://127.0.0.1:1 requires it; use https:// in all URLs",
+        "{} does not use TLS, although https://127.0.0.1:1 requires TLS; use https:// in all URLs",
         host.client_url()
     );
     for (flag, value, code, sentence) in [
@@ -234,8 +234,8 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "this member's etcd data in {} was replaced by another member's data, and no other \
-             member answers; start the other members first",
+            "cannot start etcd: its data in {} was replaced by another member's data; start the \
+             other members, so that this host can copy their data",
             folder.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);

@@ -281,7 +281,7 @@ mod tests {
             ("http://127.0.0.1:1", "", "https://127.0.0.1:3", "http://127.0.0.1:1"),
         ] {
             let said = judged(&[client], &[peer], &[seeds], false);
-            let want = format!("{plain} does not use TLS, but https://");
+            let want = format!("{plain} does not use TLS, although https://");
             assert!(said.starts_with(&want), "{client} {peer} {seeds}: {said}");
         }
     }
