@@ -62,9 +62,7 @@ impl TemporaryState {
     /// exec.
     pub(super) fn hand_over(self) {
         if let Err(error) = fs::remove_file(self.0.join(MARK)) {
-            tracing::debug!(
-                "cannot remove the marker file of a temporary state directory: {error}"
-            );
+            tracing::debug!("cannot protect the temporary state directory from cleanup: {error}");
         }
         std::mem::forget(self);
     }

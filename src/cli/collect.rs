@@ -74,8 +74,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Name of a collect rule that is waiting because too many exports have disappeared (see
-    /// `max_drop`). The rule continues with the remaining exports
+    /// Let this collect rule continue with its remaining exports. Use this if `max_drop` has paused
+    /// the rule because too many exports disappeared
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the exports that are in the store now, even if the store was replaced or holds older

@@ -74,7 +74,7 @@ Exit codes:
   1    invalid graph or configuration, or a runtime error
   2    invalid command line
   3    cannot start: the state directory, host name or port is already in use
-  4    not finished in time
+  4    a time limit, such as --max-runtime, has expired
   5    the run is complete, but some resources have failed or are blocked
   130, 137, 143  forced to stop";
 

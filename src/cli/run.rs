@@ -20,8 +20,8 @@ If you stop the agent with SIGTERM, the host stays a member of the cluster. With
 the host leaves the cluster.
 
 QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
---log-format json, each line that a running resource logs has the fields `resource`, `kind` and \
-`run`. Lines from the same run of the resource have the same number in `run`.
+--log-format json, the agent adds the fields `resource`, `kind` and `run` while it applies a \
+resource. The number in `run` changes with each attempt.
 
 Examples:
   quorate run yaml site.yaml
@@ -269,8 +269,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// Exit when the host has converged. Use this option together with --converger-timeout; both
-    /// names come from mgmt
+    /// Exit when the waiting time of --converger-timeout has passed without changes
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds

@@ -27,7 +27,7 @@ pub(super) struct Args {
     /// Your own certificate for this host. By default, the cluster's CA issues the certificate
     #[arg(long, global = true, env = "QUORATE_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
-    /// Private key of the certificate
+    /// Private key for --cert-file
     #[arg(long, global = true, env = "QUORATE_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// CA certificates for verifying the certificates of all other hosts

@@ -72,8 +72,8 @@ pub enum Refused {
     NewFormat(u64),
     /// An earlier deploy with the same content was rolled back.
     #[error(
-        "deploy {id} had the same content, and was rolled back by {}; fix the files, or pass \
-         --again to deploy it anyway",
+        "these files match deploy {id}, which was rolled back by {}; fix the files, or pass \
+         --again to deploy them anyway",
         shown(by)
     )]
     RolledBack {
@@ -94,10 +94,13 @@ pub enum RollbackRefused {
     #[error("there is no deploy {0}; see `quorate deploy list`")]
     Unknown(u64),
     /// The target deploy has already been rolled back.
-    #[error("deploy {0} was already rolled back; choose another from `quorate deploy list`")]
+    #[error(
+        "cannot return to deploy {0}: it was rolled back; choose another from `quorate deploy \
+         list`"
+    )]
     RolledBack(u64),
     /// The target deploy is already the newest active deploy.
-    #[error("deploy {0} is already the newest one")]
+    #[error("nothing to roll back: deploy {0} is already the newest one")]
     Newest(u64),
 }
 

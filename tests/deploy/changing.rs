@@ -107,7 +107,7 @@ fn rollback_after_partial_deploy_changes_only_that_part() {
     cluster.all_have("motd", "one");
     assert_eq!(others(), before, "they had nothing to do");
     let (said, written) = cluster.written_during(|| cluster.deploy(&[]));
-    said.exits(1).says("deploy 2 had the same content").says("--again");
+    said.exits(1).says("these files match deploy 2").says("--again");
     assert_eq!(written, Vec::<String>::new());
     cluster.deploy(&["--again"]).exits(0).says("deploy 3  stored");
     cluster.all_have("motd", "two");

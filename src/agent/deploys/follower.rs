@@ -212,15 +212,14 @@ impl Follower {
         let Some(previous) = self.reader.stored(saved).await else {
             tracing::error!(
                 id,
-                "the cluster became unreachable after this deploy; cannot roll back, because the \
+                "lost contact with the cluster after deploy {id}; cannot revert it, because the \
                  previous deploy is unreadable"
             );
             return self.save(state).await;
         };
         tracing::error!(
             id,
-            "lost contact with the cluster after a deploy, so this host returns to the previous \
-             deploy"
+            "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
         // Switching back can fail, because the previous deploy may no longer compile. In that case,

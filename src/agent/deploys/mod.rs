@@ -229,7 +229,9 @@ impl DeployFollower {
         match deploy {
             _ if was == running => {}
             Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
-            None => tracing::info!("no deploy is meant for this host any more"),
+            None => tracing::info!(
+                "this host has no deploy any more, and stops managing the deployed resources"
+            ),
         }
     }
 }

@@ -35,7 +35,7 @@ impl Reader {
             Err(why) => {
                 tracing::warn!(
                     error = %why,
-                    "cannot use the deploy that is saved in the state directory"
+                    "cannot load the deploy from the last run"
                 );
                 None
             }

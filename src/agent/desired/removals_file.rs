@@ -26,7 +26,7 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     if pending.is_none() {
         tracing::warn!(
             path = %path.display(),
-            "ignoring a damaged file that lists the resources of `gone: remove` rules"
+            "ignoring a damaged state file; the resources of withdrawn exports may stay"
         );
     }
     pending.unwrap_or_default()
@@ -50,7 +50,7 @@ pub(in crate::agent) async fn keep(
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot save the list of resources collected with `gone: remove`"
+                "cannot save a state file; after a restart, withdrawn resources may stay"
             );
         }
     }

@@ -27,8 +27,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot delete the file of pending refreshes; the agent ignores this file, since it \
-             would otherwise repeat the refreshes at every start"
+            "cannot delete a state file; the refreshes that it lists will not run"
         );
         return Vec::new();
     }

@@ -61,7 +61,7 @@ pub(super) struct Args {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct Wanted {
-    /// Restore the cluster from the data of this host
+    /// Recover after too many voters were lost. The cluster continues with the data of this host
     #[arg(long)]
     lost_quorum: bool,
     /// Recover after all hosts got new addresses and can no longer find each other. The cluster

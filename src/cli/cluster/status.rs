@@ -24,7 +24,7 @@ Keys of `cluster`:
   voters     current number of voters
   up         number of voters that answer
   quorum     true if the cluster has a quorum
-  tolerance  how many voters can fail, or null if there is no quorum
+  tolerance  how many voter failures the quorum survives; null without a quorum
   leader     the host whose etcd is the leader
   decides    the host whose agent adds and removes members
   pending    the membership change that is in progress

@@ -32,15 +32,15 @@ which is the seed's client port plus 2. To use another port, set --join-port on 
 pub(super) struct Args {
     #[command(flatten)]
     which: Which,
-    /// How long the token is valid, for example 90s, 10m, 1h or 2d
+    /// How long the token is valid, for example 10m, 1h or 2d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_lifetime)]
     ttl: Duration,
     /// How many hosts can use the token
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=1000))]
     uses: u16,
-    /// Allow this DNS name or IP address in the certificates of several hosts. For example, hosts
-    /// behind a NAT gateway can share its address
+    /// Allow this DNS name or IP address in the certificates of several hosts. For example, several
+    /// hosts can share the address of a NAT gateway
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
     /// Create a token for running `quorate deploy` on a machine that has no agent

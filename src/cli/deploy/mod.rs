@@ -68,7 +68,7 @@ Exit codes:
 /// The exit codes of the subcommands that only read from the store.
 const READ_EXIT_CODES: &str = "\
 Exit codes:
-  0    done; the state of the hosts does not affect the exit code
+  0    the command succeeded; failures on hosts do not change this code
   1    the command failed
   2    invalid command line
   130  interrupted";
@@ -126,7 +126,8 @@ struct Submit {
     /// Only deploy to these hosts, given as names or as patterns such as web*
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     on: Vec<String>,
-    /// Deploy in steps, for example 1,10%,all, and roll back if a host fails
+    /// Deploy to more hosts in each step, and roll back if a host fails. Example:
+    /// `--steps 1,10%,all`
     ///
     /// Each value is a number or a percentage of the online hosts. It says how many hosts in total
     /// have the deploy after that step. The command selects hosts in the order of their names.
@@ -143,8 +144,7 @@ struct Submit {
     /// Deploy the files even if they were rolled back or rejected earlier
     #[arg(long)]
     again: bool,
-    /// Deploy only if the newest existing deploy has this number; with 0, deploy only if there are
-    /// no deploys yet
+    /// Fail unless NUMBER is the newest existing deploy. Use 0 if there are no deploys yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }

@@ -90,8 +90,8 @@ enum Verb {
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
          web9\n\nOther hosts normally keep the resources that they collected from these exports. A \
-         host removes such a resource in two cases: its collect rule has `gone: remove`, or the \
-         resource is a file in a directory with `purge: true`.\n\n{EXIT_CODES}"
+         rule with `gone: remove` deletes these resources. Collected files are also deleted from a \
+         directory with `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
         /// Remove the exports that `quorate exports list` shows as `gone` or `decommissioned`

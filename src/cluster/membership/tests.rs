@@ -140,7 +140,7 @@ fn rewritten_offer_keeps_its_age() {
 #[test]
 fn useless_etcd_is_stopped_and_the_start_repeated() {
     let late = "this host's etcd did not find a leader in time";
-    let back = "the controller cancelled the join";
+    let back = "the cluster stopped adding this host as a member";
     for (phase, at, event, why, next) in [
         (Phase::Joining, 30, Time, Text(late), GiveUp("failed")),
         (Phase::Joining, 5, Order(None), Text(back), GiveUp("failed")),
@@ -188,7 +188,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         Text("this member was removed from the cluster; data moved to archive/"),
     );
     for phase in [Phase::Member, Phase::Leaving] {
-        // The host's etcd waits for voters that no longer exist.
+        // The host's etcd starts, but finds no leader. Then the agent learns that the cluster no
+        // longer lists this host as a member.
         let mut one = starting(phase);
         assert_eq!(tell(&mut one, 60, &[mute(true), Unlisted]), [removed, Kill]);
         assert_eq!(one.step(seconds(61), Unlisted), [removed], "etcd is already stopping");

@@ -90,8 +90,8 @@ fn tell(what: LeaveReport) {
     match what {
         LeaveReport::Stays => {
             tracing::info!(
-                "this host stays a member: either the cluster has no quorum, or this host is the \
-                 only voter"
+                "cannot leave the cluster, because it has no quorum or no other voter; this host \
+                 stays a member"
             );
         }
         LeaveReport::HandsOn => {
@@ -271,7 +271,7 @@ async fn note_absence(agent: &Context) -> bool {
     let txn = writes::away(&agent.host, &record, *agent.signals.claim.borrow());
     let noted = agent.store.txn(txn).await.is_ok();
     if !noted {
-        tracing::debug!("cannot announce the planned downtime");
+        tracing::debug!("cannot tell the cluster that this agent is stopping");
     }
     noted
 }
@@ -294,8 +294,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "the cluster will have no leader until this host is back; before a long absence, hand \
-             the cluster over to another host with `quorate cluster leave`"
+            "no other voter can take over, so the cluster is down until this host is back; before \
+             a long absence, run `quorate cluster leave`"
         );
     }
     false

@@ -143,7 +143,8 @@ async fn keep(agent: &Context, claim: NameClaim) {
                 tracing::debug!(
                     %error,
                     silent,
-                    "cannot renew the lease that reserves this host's name"
+                    "cannot renew the lease that reserves this host's name (last success {silent} \
+                     s ago)"
                 );
             }
         }

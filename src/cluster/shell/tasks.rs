@@ -33,7 +33,7 @@ impl Tasks {
             Ok((id, ())) => (id, "ended unexpectedly".to_owned()),
             Err(error) => (error.id(), why(error)),
         };
-        format!("task {} {how}", self.names.get(&id).unwrap_or(&"unknown"))
+        format!("the task `{}` {how}", self.names.get(&id).unwrap_or(&"unknown"))
     }
 
     /// Ends all tasks, and returns after they have ended.
@@ -59,9 +59,9 @@ mod tests {
         let mut loops = Tasks::default();
         loops.start("members", std::future::pending());
         loops.start("name-claim", async { panic!("no {}", "lease") });
-        assert_eq!(loops.lost().await, "task name-claim panicked: no lease");
+        assert_eq!(loops.lost().await, "the task `name-claim` panicked: no lease");
         loops.start("certificates", async {});
-        assert_eq!(loops.lost().await, "task certificates ended unexpectedly");
+        assert_eq!(loops.lost().await, "the task `certificates` ended unexpectedly");
         let more = tokio::time::timeout(std::time::Duration::from_secs(1), loops.lost());
         assert!(more.await.is_err(), "the first task still runs");
         loops.end().await;

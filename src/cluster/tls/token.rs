@@ -228,15 +228,15 @@ pub enum JoinRefusal {
     },
     /// The certificate was revoked.
     #[error(
-        "the certificate of {host} was revoked; start its agent with a new state directory and \
-        a new token"
+        "the certificate of {host} was revoked; start the agent on {host} with a new state \
+         directory and a new token"
     )]
     Revoked {
         /// The host.
         host: String,
     },
     /// The request cannot be read.
-    #[error("the request has a format that this version of quorate does not support")]
+    #[error("cannot read the request; run the same version of quorate on both hosts")]
     Form,
 }
 

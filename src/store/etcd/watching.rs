@@ -109,7 +109,7 @@ async fn forward(
             // write. So test the member with a read, and keep the watch if the member answers.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
-                false => return Failure::Switch("the watch does not answer".into()),
+                false => return Failure::Switch("timed out while watching for changes".into()),
             },
             Err(_) => {
                 asked = true;

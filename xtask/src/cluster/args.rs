@@ -226,7 +226,7 @@ pub(crate) struct Up {
     #[arg(long)]
     pub(crate) recreate: bool,
     /// How long to wait for the cluster to become ready
-    #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "30sec", value_parser = humantime::parse_duration)]
     pub(crate) wait: Duration,
     /// Do not wait until the cluster is ready
     #[arg(long, conflicts_with = "wait")]
@@ -502,7 +502,7 @@ pub(crate) struct ResizeArgs {
     #[arg(long)]
     pub(crate) plan: bool,
     /// How long to wait for the cluster to become ready
-    #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "30sec", value_parser = humantime::parse_duration)]
     pub(crate) wait: Duration,
     /// Do not wait until the cluster is ready
     #[arg(long, conflicts_with = "wait")]

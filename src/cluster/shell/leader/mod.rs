@@ -409,7 +409,11 @@ async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, Stor
     }
     if let Action::MoveLeader { to } = action {
         let moved = agent.rpc.move_leader(&agent.own_url, to).await;
-        tracing::info!(to = look.seen.host_of(to), ?moved, "handing over the leadership");
+        let to = look.seen.host_of(to);
+        match &moved {
+            Ok(()) => tracing::info!(to, moved = "yes", "handed the leadership to another voter"),
+            Err(why) => tracing::info!(to, moved = "no", why, "cannot hand over the leadership"),
+        }
         if moved.is_ok() {
             look.store.txn(writes::release(look.fence)).await?;
         }
@@ -495,7 +499,7 @@ async fn order_one(
             close(look, ticket, revision, change::DONE, closing).await
         }
         Err(why) => {
-            tracing::debug!(why, "result of the membership change is unknown");
+            tracing::debug!(why, "etcd did not confirm a membership change");
             let pause = if why.contains("not found") { SAME_SECOND } else { FORMING };
             tokio::time::sleep(pause).await;
             Ok(None)
