@@ -11,7 +11,7 @@ const SOURCES: [&str; 4] = ["src", "xtask", "Cargo.toml", "Cargo.lock"];
 /// Identifies the current build. Builds the agent first if necessary.
 ///
 /// # Errors
-/// No container engine answers, or there is no image.
+/// Fails if the container engine does not answer, or if there is no image.
 pub(super) fn now() -> anyhow::Result<Build> {
     let image = lab::image_key()?;
     let commit = git(&["rev-parse", "HEAD"]).unwrap_or_default();
