@@ -271,7 +271,7 @@ fn agent_names_a_crashed_task_and_shuts_down() {
     let code = agent.exit_code(LONG);
     let log = agent.log();
     assert_eq!(code, 1, "{log}");
-    assert!(log.contains("task cluster-status panicked: a test wanted this"), "{log}");
+    assert!(log.contains("task `cluster-status` panicked: a test wanted this"), "{log}");
     assert!(log.contains("this is a bug in quorate, please report it"), "{log}");
     assert_eq!(host.etcds(), Vec::<i32>::new());
     let again = host.start(&[]);
