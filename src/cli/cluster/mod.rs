@@ -55,20 +55,12 @@ Examples:
   quorate cluster expel h3          lock out a lost or stolen host
   quorate cluster authority change  replace the CA of the cluster
 
-These commands send their request to the agent of this host. If several agents are running, \
-select one with \
---hostname or --prefix.
-
-Exit codes:
-  0  done
-  1  no agent answers, or another error occurred
-  2  invalid command line
-  3  the command was rejected; the error message says why
-  4  not finished in time";
+These commands send their request to the agent of this host. If several agents are running, select \
+one with --hostname or --prefix.";
 
 /// Arguments of `cluster`.
 #[derive(clap::Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub(super) struct Args {
     #[command(subcommand)]
     verb: Verb,
