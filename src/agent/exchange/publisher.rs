@@ -149,20 +149,14 @@ impl Publisher {
         cancel: &CancellationToken,
     ) {
         loop {
-            let own_differs = self.own.has_changed().unwrap_or(false);
-            let differs = own_differs
-                || self.wanted.has_changed().unwrap_or(false)
-                || self.granted.has_changed().unwrap_or(false)
-                || sealer.must_reseal();
-            state.clean &= !differs;
             self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
-            let mut own = self.own.borrow_and_update().clone();
-            let since = self.granted.borrow_and_update().proved;
+            let mut own = latest(&mut self.own, &mut state.clean);
+            let since = latest(&mut self.granted, &mut state.clean).proved;
             if let Some(since) = since {
                 own.own.doubt_before(since);
             }
-            let wanted = self.wanted.borrow_and_update().clone();
-            let sealed = wanted.map(|wanted| sealer.seal(wanted, since));
+            let wanted = latest(&mut self.wanted, &mut state.clean);
+            let sealed = wanted.map(|wanted| sealer.seal(wanted, since, &mut state.clean));
             if let Some(None) = sealed {
                 state.exported_at = Some(Instant::now());
             }
@@ -201,7 +195,7 @@ impl Publisher {
                 changed = self.own_convergence.changed() => if changed.is_err() { return },
                 Ok(()) = self.granted.changed() => state.clean = false,
                 Ok(()) = self.name_claim.changed() => {}
-                () = sealer.changed() => state.clean &= !sealer.seals(),
+                () = sealer.changed() => {}
                 () = until => {}
             }
         }
@@ -699,6 +693,16 @@ impl PublisherState {
     }
 }
 
+/// Returns the channel's value, and sets `clean` to false if the value is new.
+///
+/// The check and the read happen under one lock. Otherwise, another thread could send a value
+/// between the two, and the publisher would never publish that change.
+fn latest<T: Clone>(channel: &mut watch::Receiver<T>, clean: &mut bool) -> T {
+    let value = channel.borrow_and_update();
+    *clean &= !value.has_changed();
+    value.clone()
+}
+
 pub(super) async fn with_timeout<T>(
     call: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
@@ -724,5 +728,6 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
 }
 
 fn noop_message(verb: &str, count: usize) -> Option<String> {
-    (count > 0).then(|| format!("would {verb} {}", counted(count, "export")))
+    (count > 0)
+        .then(|| format!("without --noop, the agent would {verb} {}", counted(count, "export")))
 }

@@ -56,23 +56,14 @@ impl Sealer {
         }
     }
 
-    /// Whether any export of this host is encrypted, as of the last call of `seal`.
-    pub(super) fn seals(&self) -> bool {
-        self.last.is_some()
-    }
-
-    /// Whether a public key has changed since the exports were sealed. If so, the exports may have
-    /// to be sealed again.
-    pub(super) fn must_reseal(&self) -> bool {
-        self.seals() && self.keys.has_changed().unwrap_or(false)
-    }
-
     /// Seals the exports that need it. Returns `None` until the keys are known. `since` is the
-    /// revision at which etcd authentication was enabled.
+    /// revision at which etcd authentication was enabled. Sets `clean` to false after encrypting,
+    /// because the result then differs from the exports in the store.
     pub(super) fn seal(
         &mut self,
         wanted: Vec<WantedExport>,
         since: Option<i64>,
+        clean: &mut bool,
     ) -> Option<Arc<[WantedExport]>> {
         let known = self.keys.borrow_and_update().all.clone();
         if wanted.iter().all(|one| one.sealing == Sealing::Open) {
@@ -89,6 +80,7 @@ impl Sealer {
         }
         let sealer = sealing::Sealer { host: &self.host, key: &key, keys: &keys, since };
         let made: Arc<[WantedExport]> = wanted.iter().map(|one| sealer.seal(one)).collect();
+        *clean = false;
         self.last = Some((wanted, recipients, Arc::clone(&made)));
         Some(made)
     }

@@ -263,6 +263,28 @@ async fn each_host_sees_the_exports_of_all_hosts() {
     assert_eq!(one.published.borrow().exports, 1);
 }
 
+/// The publisher wakes up for another reason while a second thread is changing the exports. This
+/// test needs real threads, so it uses the real clock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn export_changed_during_a_wake_up_is_published() {
+    let site = Site::new();
+    let one = site.start("h1", &[published("a", "0")]);
+    shows(&one, &["h1 a 0"]).await;
+    for round in ["1", "2", "3"] {
+        // Let the publisher handle the events from its last write. A late event would make it
+        // compare all exports again, and so hide a missed change.
+        sleep(Duration::from_millis(50)).await;
+        one.publish.send_modify(|wanted| {
+            one.convergence.send_replace(None);
+            // This closure holds the channel's lock, and the publisher soon waits for that lock.
+            // No event reports that it waits.
+            std::thread::sleep(Duration::from_millis(50));
+            *wanted = Some(vec![published("a", round)]);
+        });
+        shows(&one, &[&format!("h1 a {round}")]).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn exports_of_a_dead_host_end_with_its_lease() {
     let site = Site::new();
