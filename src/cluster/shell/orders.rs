@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::{AgentOrder, Context};
 use crate::cluster::records::keys;
 use crate::cluster::records::keys::{OrderRecord, PerHost};
-use crate::store::{Compare, Op, Store, Txn};
+use crate::store::{Compare, Entry, Op, Store, Txn};
 
-/// The pause before the next request to a store that did not answer.
+/// The pause after a request to the store has failed.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Carries out commands from other hosts until this future is dropped.
@@ -27,13 +27,9 @@ pub(super) async fn run(agent: Arc<Context>) {
             continue;
         };
         if let Some(entry) = snapshot.entries.iter().find(|entry| entry.key == key) {
-            let when = vec![Compare::Revision(key.clone(), entry.revision)];
-            let then = vec![Op::Delete { key: key.clone() }];
-            let taken = agent.store.txn(Txn { when, then }).await.is_ok_and(|done| done.applied);
-            let record: Option<OrderRecord> = keys::read(&entry.value);
-            if let Some(record) = record
-                && (taken || is_gone(&agent, &key, entry.revision).await)
-            {
+            if !take(agent.store.as_ref(), entry).await {
+                tokio::time::sleep(AGAIN).await;
+            } else if let Some(record) = keys::read(&entry.value) {
                 obey(&agent, &record);
             }
             continue;
@@ -47,12 +43,18 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Whether `key` has been deleted or overwritten since it was written at `revision`. The agent uses
-/// this check when its request to delete the key seems to have failed. If the check returns true,
-/// the agent assumes that the deletion succeeded and only the response was lost.
-async fn is_gone(agent: &Context, key: &str, revision: i64) -> bool {
-    let now = agent.store.range(key).await;
-    now.is_ok_and(|now| now.entries.iter().all(|one| one.key != key || one.revision != revision))
+/// Deletes a command from the store, and returns whether the agent should carry it out. Returns
+/// false if a newer command has replaced it, or if the deletion failed.
+async fn take(store: &dyn Store, command: &Entry) -> bool {
+    let key = &command.key;
+    let when = vec![Compare::Revision(key.clone(), command.revision)];
+    let then = vec![Op::Delete { key: key.clone() }];
+    match store.txn(Txn { when, then }).await {
+        Ok(done) if done.applied => true,
+        Ok(done) if !done.repeated => false,
+        // The store may have deleted the key, although its answer was lost.
+        _ => store.range(key).await.is_ok_and(|now| now.entries.iter().all(|one| one.key != *key)),
+    }
 }
 
 fn obey(agent: &Context, record: &OrderRecord) {
@@ -66,6 +68,28 @@ fn obey(agent: &Context, record: &OrderRecord) {
     };
     tracing::info!(by = %record.by, order = %order.as_str(), "command received from another host");
     if agent.orders.try_send(order).is_err() {
-        tracing::info!("the agent is already stopping");
+        tracing::info!("ignoring the command: the agent is already stopping");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::memory::MemoryStore;
+
+    async fn send(store: &MemoryStore, command: &str) -> Entry {
+        let put = Op::Put { key: "/order/h1".into(), value: command.into(), lease: None };
+        store.txn(Txn { when: Vec::new(), then: vec![put] }).await.unwrap();
+        store.range("/order/h1").await.unwrap().entries.remove(0)
+    }
+
+    #[tokio::test]
+    async fn replaced_command_is_not_carried_out() {
+        let store = MemoryStore::default();
+        let old = send(&store, "leave").await;
+        let new = send(&store, "restart").await;
+        assert!(!take(&store, &old).await);
+        assert!(take(&store, &new).await);
+        assert!(store.range("/order/h1").await.unwrap().entries.is_empty());
     }
 }
