@@ -6,7 +6,7 @@
 //! cluster's name. A recreated cluster therefore usually gets the same addresses, and two clusters
 //! rarely collide.
 
-use super::names;
+use super::{compose, names};
 
 /// The lowest port on this machine that is chosen automatically for a node. It is below the range
 /// that systems use for outgoing connections.
@@ -94,8 +94,9 @@ pub(crate) fn subnets(cluster: &str, listed: &[String], local: bool) -> Vec<[u8;
     let first = u16::from(names::hash(cluster));
     let [a, b] = if local { [127, 0] } else { [10, 91] };
     let all = (0..PLACES).map(|step| [a, b, ((first + step) % PLACES) as u8]);
-    // Skip 127.0.0.0/24, because other programs on this machine use it.
-    let all = all.filter(|n| *n != [127, 0, 0]);
+    // Skip 127.0.0.0/24, because other programs on this machine use it. Also skip the fixed
+    // subnets of the Compose files.
+    let all = all.filter(|n| *n != [127, 0, 0] && !compose::uses_subnet(*n));
     all.filter(|n| !listed.iter().any(|cidr| subnet_of(cidr) == Some(*n))).collect()
 }
 
@@ -115,12 +116,12 @@ mod tests {
     fn addresses_follow_the_name_and_skip_used_ones() {
         let first = subnets("demo", &[], false)[0];
         assert_eq!(subnets("demo", &[], false)[0], first);
-        assert_eq!(subnets("demo", &[], false).len(), 256);
+        assert_eq!(subnets("demo", &[], false).len(), 253);
         let [_, _, third] = first;
         let second =
             subnets("demo", &[format!("10.91.{third}.0/24"), "172.17.0.0/16".to_owned()], false);
         assert_eq!(second[0], [10, 91, third.wrapping_add(1)]);
-        assert_eq!(second.len(), 255);
+        assert_eq!(second.len(), 252);
         let local = subnets("demo", &[], true);
         assert!(local.len() == 255 && !local.contains(&[127, 0, 0]), "{local:?}");
         assert!(Place { subnet: local[0], ports: 1 }.local());

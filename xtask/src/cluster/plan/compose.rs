@@ -64,6 +64,11 @@ const PRESETS: [Preset; 3] = [
     },
 ];
 
+/// Whether one of the ready-made Compose files uses this subnet.
+pub(super) fn uses_subnet(subnet: [u8; 3]) -> bool {
+    PRESETS.iter().any(|preset| preset.place.subnet == subnet)
+}
+
 /// A Compose file. It uses only keys that Compose 1.29 supports.
 #[derive(Serialize)]
 struct File {
@@ -361,5 +366,13 @@ mod tests {
                 "no LABEL dev.quorate.schema=1"
             ]
         );
+    }
+
+    #[test]
+    fn cluster_up_does_not_choose_the_subnets_of_compose_files() {
+        let chosen = crate::cluster::plan::addresses::subnets("demo", &[], false);
+        for preset in PRESETS {
+            assert!(!chosen.contains(&preset.place.subnet), "{}", preset.name);
+        }
     }
 }
