@@ -205,10 +205,10 @@ impl Agent {
             tracing::info!("converged");
         }
         if bad > 0 {
-            tracing::warn!("converged, {} failed or blocked", counted(bad, "resource"));
+            tracing::warn!("converged, but {} failed or could not run", counted(bad, "resource"));
         }
         if unpublished > 0 {
-            tracing::warn!("converged, {} not published", counted(unpublished, "export"));
+            tracing::warn!("converged, but could not publish {}", counted(unpublished, "export"));
         }
         if self.settings.converged.is_some_and(|one| one.exit) {
             return self.shutdown.end(if bad + unpublished == 0 {

@@ -520,7 +520,7 @@ fn engine(settings: &Settings, state_dir: &Path) -> Engine {
 fn log_start(settings: &Settings, state_dir: &Path) {
     let graph = match &settings.input {
         Input::Yaml(path) => path.display().to_string(),
-        Input::Empty if settings.cluster.is_some() => "the cluster's deploys".to_owned(),
+        Input::Empty if settings.cluster.is_some() => "the graph from `quorate deploy`".to_owned(),
         Input::Empty => "an empty graph".to_owned(),
     };
     tracing::info!("{} runs {graph}; state directory: {}", settings.host, state_dir.display());

@@ -107,6 +107,26 @@ pub enum Start {
     RefuseNoEtcd,
 }
 
+impl Start {
+    /// Describes the action for the log.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Start::Found => "creating a cluster",
+            Start::FoundAgain => "creating the cluster again: the last attempt was interrupted",
+            Start::Seek => "looking for the cluster",
+            Start::Spawn => "starting etcd with its existing data",
+            Start::Archive => "archiving outdated etcd data",
+            Start::DiskLost => "the etcd data is missing; asking to join as a new member",
+            Start::FinishLeaving => "this host began to leave the cluster earlier; finishing now",
+            Start::RefuseData => "cannot start: this host has etcd data, but is not a member",
+            Start::RefuseLost => "cannot start: the etcd data is missing, and no host answers",
+            Start::RefuseForeign => "cannot start: the seeds belong to another cluster",
+            Start::RefuseNoSeeds => "cannot start: --no-server needs --seeds",
+            Start::RefuseNoEtcd => "cannot create a cluster: etcd is not installed",
+        }
+    }
+}
+
 /// Decides what a starting agent does first: for example, create a cluster, look for one, or
 /// restart etcd.
 pub fn decide(facts: StartFacts) -> Start {

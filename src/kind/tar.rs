@@ -257,7 +257,7 @@ impl Resource for Tar {
             // input first.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
-                let words = format!("written from {}, which does not exist yet", path.display());
+                let words = format!("its input {} does not exist yet", path.display());
                 return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };

@@ -109,7 +109,7 @@ impl Resource for Double {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        tracing::info!("{}:{}", self.id, self.shown);
+        tracing::info!("{} runs with these fields:{}", self.id, self.shown);
         if let Some(name) = &self.missing {
             return Err(format!("`{name}` was not received; add it below `recv`"));
         }

@@ -349,7 +349,7 @@ impl State {
         if self.leases.get(&id).is_some_and(|lease| lease.ends <= now)
             && let Err(error) = self.end_lease(id)
         {
-            tracing::debug!("lease {id}: {error}");
+            tracing::debug!("cannot end the expired lease {id}: {error}");
         }
     }
 }

@@ -230,7 +230,7 @@ impl DeployFollower {
             _ if was == running => {}
             Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
             None => tracing::info!(
-                "this host has no deploy any more, and stops managing the deployed resources"
+                "no deploy applies to this host any more; it stops managing the deployed resources"
             ),
         }
     }

@@ -35,7 +35,7 @@ impl Reader {
             Err(why) => {
                 tracing::warn!(
                     error = %why,
-                    "cannot load the deploy from the last run"
+                    "cannot load the deploy that this host ran before the agent restarted"
                 );
                 None
             }

@@ -102,7 +102,7 @@ impl Storage {
         };
         let read = serde_json::from_slice::<Running>(&bytes).ok();
         read.filter(|one| one.v == VERSION).unwrap_or_else(|| {
-            tracing::warn!(path = %path.display(), "ignoring the damaged record of a deploy");
+            tracing::warn!(path = %path.display(), "ignoring a damaged file that says which deploy this host runs");
             none
         })
     }

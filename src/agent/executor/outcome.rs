@@ -12,12 +12,11 @@ use crate::kind::{self, Outcome, Withheld};
 use crate::spec::Fields;
 
 /// The verbs that can end the description of a step, such as `written` in `content written`.
-const STEP_VERBS: [&str; 11] = [
+const STEP_VERBS: [&str; 10] = [
     "added",
     "changed",
     "created",
     "executed",
-    "linked",
     "refreshed",
     "removed",
     "replaced",

@@ -27,7 +27,8 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot delete a state file; the refreshes that it lists will not run"
+            "cannot delete the list of pending refreshes; skipping them, so that they do not run \
+             again at every start"
         );
         return Vec::new();
     }

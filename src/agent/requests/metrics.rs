@@ -71,7 +71,7 @@ async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
         tokio::spawn(async move {
             match tokio::time::timeout(PATIENCE, serve(stream, sender)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(failure)) => tracing::debug!("metrics: {failure}"),
+                Ok(Err(failure)) => tracing::debug!("cannot answer a metrics request: {failure}"),
                 Err(_) => tracing::debug!("a client of the metrics server timed out"),
             }
             drop(place);

@@ -162,7 +162,7 @@ impl Drop for Socket {
     fn drop(&mut self) {
         self.task.abort();
         if let Err(failure) = std::fs::remove_file(&self.path) {
-            tracing::debug!("{}: {failure}", self.path.display());
+            tracing::debug!("cannot remove {}: {failure}", self.path.display());
         }
     }
 }
@@ -203,7 +203,7 @@ async fn accept(listener: UnixListener, server: SocketServer) {
         let server = server.clone();
         tokio::spawn(async move {
             if let Err(failure) = serve(stream, server).await {
-                tracing::debug!("agent socket: {failure}");
+                tracing::debug!("cannot answer a request on the agent's socket: {failure}");
             }
         });
     }

@@ -272,7 +272,10 @@ impl FileWatcher {
                 self.mounted.add(wd, id);
             }
             Err(error) => {
-                tracing::debug!("cannot watch the mount point {}: {error}", file.display())
+                tracing::debug!(
+                    "cannot add an inotify watch for the mounted file {}: {error}",
+                    file.display()
+                )
             }
         }
     }

@@ -33,6 +33,26 @@ pub enum Class {
     Usage,
 }
 
+impl Class {
+    /// Explains the problem to operators who do not know etcd's own messages.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Class::StaleList => "etcd was started with an outdated list of members",
+            Class::Removed => "this host's etcd was removed from the cluster",
+            Class::Amnesia => "this host's etcd has lost data",
+            Class::Version => "this version of etcd cannot join the cluster",
+            Class::Port => "another process uses a port that etcd needs",
+            Class::Locked => "another process has locked etcd's data directory",
+            Class::Foreign => "etcd is in contact with a member of another cluster",
+            Class::Disk => "etcd's data is damaged",
+            Class::Panic => "etcd has crashed",
+            Class::Space => "etcd has run out of space",
+            Class::Slow => "etcd has noticed a delay",
+            Class::Usage => "etcd has rejected one of its settings",
+        }
+    }
+}
+
 /// Phrases to search for in log lines, in lower case, each with its class. The first match wins.
 const PHRASES: &[(&str, Class)] = &[
     ("member count is unequal", Class::StaleList),

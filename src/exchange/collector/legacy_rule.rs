@@ -62,7 +62,7 @@ pub(super) fn one_per_kind<'a>(
         if let Some(MergedRule { pattern: Some(pattern), .. }) = merged.get(kind) {
             let code = ReasonCode::Xc11;
             messages.push(format!(
-                "{code} the short-form rules for {kind} differ in `pattern`; only the last \
+                "{code} several rules collect kind `{kind}` with different patterns; only the last \
                  pattern is used: {pattern}"
             ));
         }

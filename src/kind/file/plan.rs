@@ -417,7 +417,7 @@ fn describe_one(action: &Action, wanted: &Wanted) -> String {
         Action::MakeFile(_) | Action::Write { new: true, .. } => "created".to_owned(),
         Action::Write { new: false, .. } => "content written".to_owned(),
         Action::MakeLink { new: true, .. } => "link created".to_owned(),
-        Action::MakeLink { new: false, .. } => "link set".to_owned(),
+        Action::MakeLink { new: false, .. } => "link target changed".to_owned(),
         Action::SetMode { from, to } => format!("mode set to {to:04o} (was {from:04o})"),
         Action::RemoveFile | Action::RemoveDirectory => "removed".to_owned(),
         Action::RemoveTree => "removed with all its content".to_owned(),

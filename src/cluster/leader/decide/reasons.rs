@@ -113,7 +113,7 @@ fn of_barred(barred: &UnusableReason) -> String {
             format!("failed to join {times} ({why}); will retry after a delay")
         }
         UnusableReason::Excluded(excluded) => excluded.why().into(),
-        UnusableReason::Resting => "is waiting before it joins: its agent requested a delay".into(),
+        UnusableReason::Resting => "has asked the cluster to wait before adding it".into(),
         UnusableReason::Leaving => "is leaving the cluster".into(),
         UnusableReason::Version { has, oldest } => {
             format!("has etcd {has}, which cannot join a cluster that runs etcd {oldest}")
@@ -139,8 +139,9 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
             .into();
     }
     if !seen.can_promote() {
-        return "cannot become a voter yet: with one more voter, too few voters would answer for a \
-             quorum".into();
+        return "cannot become a voter yet: the quorum would grow, and too few voters are \
+            reachable"
+            .into();
     }
     if learner.stable {
         "waits for its turn to become a voter".into()

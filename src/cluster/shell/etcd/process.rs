@@ -391,7 +391,7 @@ impl Log {
         let tells = self.logged.get(&key).is_none_or(|last| now - *last > TELL_AGAIN);
         if tells {
             self.logged.insert(key, now);
-            tracing::warn!("etcd: {}", line.message);
+            tracing::warn!(etcd_message = line.message, "{}", class.describe());
         }
         tells
     }

@@ -39,12 +39,22 @@ pub(super) async fn keep(
     let (any, began) = (!steps.is_empty(), Instant::now());
     for step in steps {
         if let Err(why) = carry_out(agent, seen, step).await {
-            tracing::warn!(?step, why, "cannot free space in etcd");
+            tracing::warn!(step = describe(step, seen), why, "cannot free space in etcd");
             keeper.failed(now + began.elapsed());
             break;
         }
     }
     any
+}
+
+/// Names a step for the log.
+fn describe(step: Step, seen: &Topology) -> String {
+    match step {
+        Step::Compact(_) => "discard old revisions".into(),
+        Step::Defragment(id) => format!("defragment {}", seen.host_of(id)),
+        Step::Disarm(id) => format!("clear the NOSPACE alarm of {}", seen.host_of(id)),
+        Step::MoveLeader(id) => format!("make {} the leader", seen.host_of(id)),
+    }
 }
 
 async fn carry_out(agent: &Context, seen: &Topology, step: Step) -> Result<(), String> {

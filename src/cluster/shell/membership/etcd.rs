@@ -131,12 +131,13 @@ pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
 /// Returns the message that reports an unknown etcd at this host's URL.
 pub(crate) fn stranger(agent: &Context) -> String {
     let identity = agent.folder.identity();
-    let show = |id: Option<u64>| id.map(show_id).unwrap_or_else(|| "none".into());
-    let (cluster, member) = (show(identity.cluster_id), show(identity.member));
-    format!(
-        "an unexpected etcd answers at {} (expected member {member} of cluster {cluster})",
-        agent.own_url
-    )
+    let expected = match (identity.member.map(show_id), identity.cluster_id.map(show_id)) {
+        (Some(member), Some(cluster)) => {
+            format!(" (expected member {member} of cluster {cluster})")
+        }
+        _ => String::new(),
+    };
+    format!("an unexpected etcd answers at {}{expected}", agent.own_url)
 }
 
 /// Adds this host's own etcd to the endpoints of the store.

@@ -272,8 +272,8 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {
-            Phase::Joining => "cannot cancel the failed join yet, retrying",
-            _ => "the etcd data is unusable, and the other members cannot remove this member yet",
+            Phase::Joining => "this host failed to join, and cannot report the failure yet",
+            _ => "this host has lost its etcd data, and cannot report the loss yet",
         };
         tell.silent(format!("{what}: {why}"));
         tokio::time::sleep(AGAIN).await;

@@ -57,7 +57,10 @@ pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) 
     let outcome = Outcome { request: request.into(), done, said };
     let text = serde_json::to_vec(&outcome).unwrap_or_default();
     if let Err(why) = state_folder::write_atomically(&path.join(OUTCOME), &text) {
-        tracing::error!("{}: {why}", path.join(OUTCOME).display());
+        tracing::error!(
+            "cannot write the result of the recovery to {}: {why}",
+            path.join(OUTCOME).display()
+        );
     }
 }
 

@@ -97,8 +97,9 @@ async fn found(
     }
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
-            "{} contains no peer URLs, because this host was never a member; start its agent once \
-             with `quorate run empty` and its URLs, but without --seeds; then restore again",
+            "{} contains no peer URLs, because this host was never a member; run `quorate run \
+             empty` once with --client-urls and --peer-urls, but without --seeds; then stop the \
+             agent and restore again",
             folder.path().display()
         )));
     }

@@ -194,7 +194,11 @@ async fn token(
     let (host, terms) = (&agent.host, (Duration::from_secs(seconds), uses));
     let made = mint_shared(agent.store.as_ref(), agent.folder.path(), host, terms, use_for).await;
     let made = made.map_err(Answer::Refused)?;
-    tracing::info!(uses, lifetime_seconds = seconds, "join token created");
+    let kind = match use_for.0 {
+        TokenUse::Join => "join",
+        TokenUse::Deploy => "deployer",
+    };
+    tracing::info!(uses, lifetime_seconds = seconds, "{kind} token created");
     Ok(Answer::Token(made))
 }
 

@@ -99,7 +99,7 @@ impl Taken {
             None => fs::remove_file(self.path.join("lock")),
         };
         if let Err(error) = undone {
-            tracing::debug!(%error, "cannot restore the lock file of the state directory");
+            tracing::debug!(%error, "cannot clean up the lock file after a failed start");
         }
         // Removing a directory fails if somebody has put a file into it meanwhile. The directory
         // then stays.

@@ -98,7 +98,7 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
         let client = clients.spawn(async move {
             match timeout(PATIENCE, converse(agent, stream, from, refusals)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(why)) => tracing::debug!("join port: {why}"),
+                Ok(Err(why)) => tracing::debug!("cannot answer a join request: {why}"),
                 Err(_) => tracing::debug!("a client on the join port timed out"),
             }
         });

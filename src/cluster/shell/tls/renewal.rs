@@ -173,8 +173,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot update identity.json; the peer port still accepts hosts that are not \
-                     members: {why}"
+                    "cannot restrict the peer port to members, because writing identity.json \
+                     failed: {why}"
                 );
             }
         }

@@ -209,9 +209,10 @@ fn invalid_pattern_takes_nothing_and_is_reported() {
 #[test]
 fn last_pattern_of_a_kind_wins_with_warning() {
     let exports = [export("h1", "a", &[("path", "/tmp/f")])];
-    let warned =
-        ["XC11 the short-form rules for file differ in `pattern`; only the last pattern is used: \
-         /y/"];
+    let warned = [
+        "XC11 several rules collect kind `file` with different patterns; only the last pattern is \
+            used: /y/",
+    ];
     let (x, y) = (rule("file", "/x/"), rule("file", "/y/"));
     let cases: [(Vec<CollectRule>, &[&str]); 5] = [
         (vec![x.clone(), y.clone()], &warned),

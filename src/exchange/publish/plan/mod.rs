@@ -225,7 +225,9 @@ fn sorted<'a>(
             messages.push(format!("XE01 {id}: its channel or kind is empty; not published"));
         } else if matches!(export.sealing, Sealing::Wanted(_)) {
             let id = address.id();
-            messages.push(format!("XE06 {id}: its fields were not encrypted; not published"));
+            messages.push(format!(
+                "XE06 {id}: cannot encrypt the fields listed in `seal`; not published"
+            ));
         } else if let Some(first) = sorted.get(&address) {
             if !first.says_as(export) {
                 let id = address.id();
@@ -308,8 +310,8 @@ impl Writer<'_> {
             ));
         }
         if value.len() > RECORD_BYTES_MAX {
-            let text = format!("its labels and `to` have {} bytes", value.len());
-            return Err(format!("{text}, the limit is {RECORD_BYTES_MAX}"));
+            let text = format!("its labels and recipients take {} bytes", value.len());
+            return Err(format!("{text}; the limit is {RECORD_BYTES_MAX} bytes"));
         }
         Ok(Written { value, body: Some((body, bytes)) })
     }

@@ -316,7 +316,7 @@ async fn link_is_created_and_then_changed() {
     assert_eq!(fs::read_link(scene.path("l")).unwrap(), Path::new("../etc"));
     assert_eq!(scene.go("l", &fields).await, Ok(Outcome::Unchanged));
     let fields = [("source", "/"), ("symlink", "true")];
-    assert_eq!(changed(scene.go("l", &fields).await), "link set");
+    assert_eq!(changed(scene.go("l", &fields).await), "link target changed");
     assert_eq!(
         (scene.names(), fs::read_link(scene.path("l")).unwrap()),
         (vec!["l".to_owned()], PathBuf::from("/"))

@@ -125,7 +125,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(1), with(UnusableReason::Resting)),
-            "s is waiting before it joins: its agent requested a delay",
+            "s has asked the cluster to wait before adding it",
         ),
         (outcome(seen(1), with(UnusableReason::Leaving)), "s is leaving the cluster"),
         (
@@ -159,7 +159,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
             "h9 must stay ready for 10 s before it gets a vote, since the cluster is not healthy",
         ),
-        (outcome(seen(3), joins(learner(9))), "remove 9: enough voters"),
+        (outcome(seen(3), joins(learner(9))), "remove 9: the cluster already has enough voters"),
         (
             outcome(seen(2), |s| {
                 s.learners = vec![learner(9)];

@@ -88,7 +88,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     let alone = seen.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
-        why: "it is dead, and the failure tolerance is higher without it",
+        why: "it is dead, and removing it raises the failure tolerance",
     })
 }
 
@@ -135,7 +135,10 @@ fn standby(seen: &DecisionInput) -> Option<Action> {
     if n >= usize::from(seen.desired) {
         let replaces = seen.voters.iter().any(|v| v.dead || v.leaving);
         let learner = seen.learners.first().filter(|_| !replaces)?;
-        return Some(Action::Remove { id: learner.id, why: "enough voters" });
+        return Some(Action::Remove {
+            id: learner.id,
+            why: "the cluster already has enough voters",
+        });
     }
     (n == 1 && seen.learners.is_empty()).then(|| add(seen)).flatten()
 }
