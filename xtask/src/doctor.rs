@@ -93,8 +93,9 @@ const TRIALS: [(&str, &str, &str); 5] = [
 /// possible.
 type Trial = Option<Result<(), String>>;
 
-/// Whether containers have an init program. Podman does not report this, so the check uses the
-/// result of running a test container.
+/// Checks whether containers can run with an init process, such as `docker-init`. `named` is the
+/// init program that the engine reports. Podman reports none, so the check then relies on `trial`,
+/// the result of running a test container.
 fn init(named: &str, trial: &Trial) -> Finding {
     let (fine, needed, text) = match (named, trial) {
         ("", Some(Ok(()))) => (true, true, "works; the engine does not report its name".to_owned()),

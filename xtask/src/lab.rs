@@ -77,9 +77,9 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. If the
-    /// agents are started by hand, the function waits only for the containers. If an abandoned
-    /// cluster has the same name, that cluster is removed first.
+    /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. With
+    /// [`Agent::Manual`], no agents run yet, so the function waits only for the containers. If an
+    /// abandoned cluster has the same name, that cluster is removed first.
     ///
     /// # Errors
     /// The same errors as `cluster up`. After an error, everything that this call created is
@@ -371,9 +371,9 @@ const UNDO: Duration = Duration::from_secs(15);
 /// thread that started the command can wait for it.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A guard that keeps a child's pid in [`ACTING`] while the child works on a cluster. After a
-/// signal, the handler first interrupts the child and lets it undo its changes. Then the handler
-/// removes the cluster.
+/// A guard that keeps a child's pid in [`ACTING`] while the child works on a cluster. On a stop
+/// signal such as Ctrl-C, the signal handler first interrupts the child and lets it undo its
+/// changes. Then the handler removes the cluster.
 pub(crate) struct Acting(u32);
 
 impl Acting {

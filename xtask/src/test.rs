@@ -1,9 +1,9 @@
 //! `cargo xtask test` builds and runs all kinds of tests, and counts the results.
 //!
 //! Without a container engine, tests that need one are skipped with a note. On CI, a missing engine
-//! is a failure. If at most three tests of a kind fail, they run a second time, one at a time. The
-//! table names the tests that passed only on the second attempt. A test that hangs is killed and
-//! counts as failed.
+//! is a failure. If at most three tests of the same kind fail, they are rerun one after another.
+//! The table of results names the tests that passed only on the second attempt. A test that hangs
+//! is killed and counts as failed.
 
 mod kinds;
 mod outcome;
@@ -75,9 +75,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // The lanes `Compute` and `Containers` each get their own temporary directory. This protects
-    // the tests that count how often an agent wakes up. In a shared directory, the files of
-    // unrelated tests would wake that agent through inotify.
+    // The lanes `Compute` and `Containers` each get their own temporary directory. Some tests count
+    // how often an agent wakes up. In a shared directory, the files of unrelated tests would wake
+    // that agent through inotify and distort the count.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -118,8 +118,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
 ///
-/// Returns one result for each kind. If the tests could not run, for example without a container
-/// engine, the result is an `Err` with the row for the results table.
+/// Returns one result for each kind. A kind may be unable to run, for example without a container
+/// engine. Its result is then an `Err` that holds the row to show in the table of results.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,

@@ -75,8 +75,8 @@ impl Engine {
 
     async fn help_out(&self, id: &str) -> Answer<(i64, Vec<String>)> {
         self.power(id, Power::Start).await?;
-        // Wait until the container has ended, and ignore the result. `wait_container` reports a
-        // non-zero exit code as an error, but the exit code is read below.
+        // Wait until the container has ended. Ignore the result, because `wait_container` reports a
+        // non-zero exit code as an error. The call to `ended` below reads the exit code.
         if let Backend::Docker(docker) = &self.backend {
             let _ended =
                 docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;

@@ -2,8 +2,9 @@
 //! same API with nodes that are plain processes.
 //!
 //! Only this module uses bollard. Errors are distinguished by status code, never by text. bollard
-//! 0.21 does not ask for an API version, so each engine uses the newest one that it has. To work
-//! with older engines too, requests use only fields that exist in version 1.41.
+//! 0.21 sends no API version with its requests, so each container engine uses its own newest API
+//! version. To work with older engines too, requests use only fields that exist in API version
+//! 1.41.
 
 use std::collections::BTreeMap;
 use std::fmt;

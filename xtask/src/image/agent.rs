@@ -1,9 +1,9 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
-//! By default, nodes run the debug version of the agent. This saves minutes, because its
-//! dependencies were already compiled for the toolkit. If an up-to-date optimised agent exists,
-//! nodes run that one instead. The commands `test`, `package` and `bench` build the optimised
-//! agent.
+//! By default, nodes run the debug version of the agent. This saves minutes of build time, because
+//! the toolkit's build has already compiled the dependencies in debug mode. If an up-to-date
+//! optimised agent exists, nodes run that one instead. The commands `test`, `package` and `bench`
+//! build the optimised agent.
 //!
 //! Cargo is started only if a source file has changed since the last build in this checkout. Cargo
 //! then decides what to rebuild.

@@ -63,7 +63,7 @@ pub(crate) fn c_library(program: &[u8]) -> Option<String> {
         while let Ok(Some(version)) = versions.next() {
             let name = String::from_utf8_lossy(version.name(LittleEndian, names).ok()?);
             let Some(number) = name.strip_prefix("GLIBC_") else { continue };
-            // Some names have no number, such as GLIBC_PRIVATE.
+            // Some version names, such as `GLIBC_PRIVATE`, contain no number and are ignored.
             newest = newest.max(number.split('.').map(|part| part.parse().ok()).collect());
         }
     }

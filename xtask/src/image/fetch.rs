@@ -14,7 +14,8 @@ use super::sources::{self, fetched};
 /// and in Ubuntu from 20.04.
 const PACKAGES: [&str; 3] = ["etcd-server", "etcd-client", "busybox-static"];
 
-/// Three Debian releases. In this order, they ship etcd 3.4, an early 3.5 and the current 3.5.
+/// Debian releases that ship different etcd versions: bookworm has 3.4, trixie has an early 3.5,
+/// and sid has the current 3.5.
 pub(crate) const SUITES: [&str; 3] = ["bookworm", "trixie", "sid"];
 
 /// The file that describes this machine's package sources for Debian.

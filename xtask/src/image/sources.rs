@@ -120,8 +120,8 @@ fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     let mut file = std::fs::File::open(path).map_err(cannot)?;
     let mut bytes = Vec::new();
     if program != "busybox" {
-        // The ELF parser needs aligned bytes. A `Vec` gets them from the allocator, but a byte
-        // array on the stack could start at any address.
+        // Use a `Vec`, because the ELF parser needs an aligned buffer. The allocator aligns a
+        // `Vec`, but a byte array on the stack could start at any address.
         let mut head = vec![0; 64];
         let length = file.read(&mut head).map_err(cannot)?;
         return elf::machine(path, &head[..length], arch);

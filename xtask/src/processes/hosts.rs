@@ -18,9 +18,9 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// Time between two probes while agents form a cluster. Benchmarks compare the agents' speed with
-/// [`script`], which runs without these probes. More frequent probes would slow down the busiest
-/// etcd, and make the agents look slower than they are.
+/// How often to check whether the agents have formed their cluster. Each check adds load to etcd.
+/// Benchmarks compare the agents with the baseline [`script`], which runs without these checks.
+/// More frequent checks would therefore make the agents look slower than they are.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;

@@ -23,7 +23,7 @@ pub(super) struct Kind {
     pub(super) lane: Lane,
     /// Whether the property tests get their own row in the table of results.
     pub(super) properties: bool,
-    /// An environment variable and its value, which select a longer version of the tests.
+    /// An environment variable that selects a longer version of the tests, as (name, value).
     pub(super) more: Option<(&'static str, &'static str)>,
     /// The tests use the etcd from this Debian release instead of the default etcd.
     pub(super) suite: Option<&'static str>,

@@ -31,9 +31,9 @@ impl Paths {
         self.all.contains(path.trim_end_matches('/'))
     }
 
-    /// Whether a word in backticks should be checked as a path. That is the case if its first
-    /// component exists in the repository's root, or if it names a `.md` or `.toml` file. Patterns
-    /// are skipped.
+    /// Whether a word in backticks should be checked as a path. A word with a slash is checked if
+    /// its first component exists in the repository's root. A word without a slash is checked if it
+    /// ends in `.md` or `.toml`. Patterns such as `src/*.rs` are never checked.
     fn means_a_path(&self, word: &str) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
         if word.is_empty() || !word.chars().all(plain) {

@@ -1,5 +1,5 @@
-//! Repeated network partitions leave nothing behind, and a partition with a duration ends by
-//! itself.
+//! Tests that repeated network partitions leave nothing behind, and that a partition ends by itself
+//! when its `--for` duration expires.
 
 use std::process::Child;
 use std::time::{Duration, Instant};

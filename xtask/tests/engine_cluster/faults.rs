@@ -89,7 +89,8 @@ fn engine_unplugged_node_returns_at_its_old_address() {
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
     // A partition adds a blocking route to h3's routing table. While that route exists, the
-    // container engine cannot reconnect h3. Partition first, to test that the toolkit handles this.
+    // container engine cannot reconnect h3. Create a partition before unplugging h3, to test that
+    // the toolkit can still reconnect the node.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
@@ -130,7 +131,8 @@ fn engine_timed_cut_ends_by_itself() {
     let before = routes(&demo);
     let text = demo.expect(0, &["isolate", "h2", "--mode", "reject", "--for", "15s"]);
     assert!(text.contains("cut       h2 from h1, h3, packets are rejected, for 15s"), "{text}");
-    // This second partition of h2 has no duration, so it must remain when the first one ends.
+    // This second partition of h2 has no time limit, so it must remain when the first partition
+    // expires.
     demo.expect(0, &["partition", "h2", "--from", "h3", "--one-way"]);
     let text = demo.expect(1, &["exec", "h2", "--", "nc -w 1 h1 2379 </dev/null"]);
     assert!(text.contains("No route to host"), "{text}");

@@ -1,5 +1,5 @@
-//! The volumes of nodes are kept after `down` and reused by `up`, unless the user asks to remove
-//! them.
+//! Tests that `down` keeps the nodes' state volumes unless the user asks to remove them, and that
+//! the next `up` reuses them.
 
 use super::{Named, engine_there};
 

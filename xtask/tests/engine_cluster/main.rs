@@ -118,7 +118,7 @@ impl Named {
 
     fn spawn(&self, arguments: &[&str]) -> Child {
         let mut command = self.command(arguments);
-        // Use a separate process group, as a terminal does.
+        // Start the command in its own process group, as an interactive shell does.
         command.process_group(0).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().unwrap()
     }

@@ -86,8 +86,8 @@ fn engine_cluster_returns_after_a_power_cut() {
     });
 }
 
-/// This test stops every container of the machine. It runs only if `QUORATE_RESTART_ENGINE`
-/// contains the restart command.
+/// This test stops every container of the machine. It runs only if `QUORATE_RESTART_ENGINE` is set
+/// to a command that restarts the container engine.
 #[test]
 fn engine_a_cluster_outlives_the_engine() {
     let Ok(command) = std::env::var("QUORATE_RESTART_ENGINE") else {

@@ -24,7 +24,7 @@ impl Played {
         let listener = UnixListener::bind(folder.path().join("s")).unwrap();
         let asked = Asked::default();
         let kept = asked.clone();
-        // The thread ends with the process.
+        // Nothing stops this thread. It runs until the test process exits.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let kept = kept.clone();

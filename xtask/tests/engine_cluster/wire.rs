@@ -1,6 +1,5 @@
-//! Checks the toolkit's requests to the container engine. If a command finds its work already done,
-//! it must send no request that changes anything. All requests must work with the oldest supported
-//! engine.
+//! Checks the toolkit's requests to the container engine. A command that has nothing to do must
+//! send only read-only requests. All requests must work with the oldest supported engine.
 //!
 //! All commands in these tests reach the engine through this module's proxy. The proxy rejects
 //! requests to a registry.
@@ -96,7 +95,8 @@ impl Proxy {
         let listener = UnixListener::bind(folder.path().join("s")).unwrap();
         let asked = Arc::new(Mutex::new(Vec::new()));
         let kept = asked.clone();
-        // The thread ends with the process. The socket is removed with its folder.
+        // This thread runs until the test process exits. The socket needs no clean-up, because it
+        // is in a temporary folder.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let kept = kept.clone();

@@ -28,7 +28,8 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     let back = text.split(", ").find_map(|part| part.strip_suffix(" packets received"));
     let lost = 1000 - back.unwrap_or(&text).parse::<u32>().unwrap();
     eprintln!("{lost} of 1000 probes were lost");
-    // Only packets to h3 are dropped. Here, those packets are the ping replies.
+    // Expect about 30 % loss. The fault drops only packets to h3, so it affects the ping replies
+    // but not the requests.
     assert!((250..=350).contains(&lost), "{text}");
     let text = demo.expect(0, &["rate", "h2", "--kbit", "2048"]);
     assert!(text.contains("sends 2048 kbit/s at most") && text.contains("node sent "), "{text}");

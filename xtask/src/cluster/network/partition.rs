@@ -148,8 +148,8 @@ impl<'a> Scene<'a> {
             Exit::error(Exit::NO_EFFECT, text)
         };
         // A timer is a helper container that unblocks the node's connections when their time is up.
-        // Remove the node's old timers. Ask the engine for a fresh list, because a timer may have
-        // started since this command last listed the containers.
+        // Remove the node's old timers. List the containers again to find them, because a timer may
+        // have started after this command's first listing.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;
@@ -417,7 +417,8 @@ pub(crate) async fn again(
     let off = held.iter().filter(|cut| cut.mode == Mode::Unplug).map(|cut| cut.node);
     let off: BTreeSet<u8> = off.filter(|node| nodes.contains(node)).collect();
     scene.take_off(&off).await?;
-    // An unplugged node has no interface, so it can have no other network faults.
+    // Restore packet loss, delays and rate limits. Skip unplugged nodes, because they have no
+    // network interface.
     let there = started.iter().filter(|node| names::number(node).is_none_or(|n| !off.contains(&n)));
     scene.wear_again(&there.cloned().collect::<Vec<_>>()).await
 }

@@ -152,9 +152,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes how far to raise the desired number of voters, so that the new nodes become voters too.
-/// The parameter `added` is the number of new nodes. Returns the new setting, or `None` if the
-/// current setting is already large enough.
+/// Returns the desired cluster size at which the new nodes become voters too. The parameter `added`
+/// is the number of new nodes. Returns `None` if the current desired size is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster

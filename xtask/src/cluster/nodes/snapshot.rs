@@ -120,8 +120,8 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // `up` cleans up only after its own failures. From here until all nodes exist, this function
-    // must remove the cluster after an error or an interrupt.
+    // The first node exists now. If a later step fails or is interrupted, this function must remove
+    // the cluster itself, because `up` cleans up only after its own failures.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {
@@ -153,7 +153,7 @@ async fn begin(
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {
-        // The only node already existed, so `up` had nothing to create and returned at once. Wait
+        // In a cluster of one node, `up` had no further nodes to create, so it did not wait. Wait
         // here until the restored node is ready.
         1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
         _ => Ok(()),

@@ -493,8 +493,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The seeds of a new node: the addresses of all existing nodes. If all nodes are new, the first
-/// one creates the cluster and is the seed of the others.
+/// The seeds of a new node: the addresses of all existing nodes. If no node exists yet, the first
+/// new node gets no seeds and creates the cluster. The other new nodes use it as their seed.
 fn seeds(number: u8, place: &Place, steps: &[Step], ours: &Listed) -> Vec<String> {
     let there = ours.nodes();
     let old = there.iter().filter_map(|(node, _)| names::number(node));

@@ -8,8 +8,8 @@
 
 use super::{compose, names};
 
-/// The lowest port on this machine that is chosen automatically for a node. It is below the range
-/// that systems use for outgoing connections.
+/// The start of the port range in which the toolkit publishes the nodes' client ports by default.
+/// This port is below the ephemeral ports that the system uses for outgoing connections.
 const FIRST_PORT: u16 = 24_000;
 /// Number of ports that each cluster gets: one for each of up to 30 nodes, plus a small reserve.
 const PORTS_EACH: u16 = 32;

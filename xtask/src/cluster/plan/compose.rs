@@ -27,7 +27,8 @@ struct Preset {
     nodes: u8,
     voters: u8,
     /// Whether nodes may change their own network settings. The toolkit does not manage Compose
-    /// clusters, so users need this permission to inject network faults from inside a node.
+    /// clusters, so it cannot inject network faults into them. With this permission, users can
+    /// inject the faults themselves from inside a node.
     faults: bool,
     /// The subnet and ports of the cluster. To avoid collisions, these ports are lower than any
     /// port that `cluster up` chooses.

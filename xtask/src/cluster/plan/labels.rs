@@ -26,7 +26,8 @@ pub(crate) const LEASE: &str = "dev.quorate.lease";
 /// When the object was created, in seconds of Unix time. The toolkit stores this time itself,
 /// because container engines report no usable creation time for networks and volumes.
 pub(crate) const MADE: &str = "dev.quorate.made";
-/// A label on the cluster's network. It holds the first published port of the cluster.
+/// A label on the cluster's network and state volumes. It holds the cluster's base port: the client
+/// port of node n is published on the base port plus n.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
 /// The number of nodes in the cluster. This label is on the network, and on the volume that marks
 /// the cluster as fully created.

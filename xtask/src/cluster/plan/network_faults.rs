@@ -251,10 +251,10 @@ pub(crate) fn late(node: u8, all: &[Wear]) -> Option<&Wear> {
     all.iter().find(|wear| wear.node == node && matches!(wear.kind, Kind::Delay(..)))
 }
 
-/// The script that delays a node's packets with `netshim`. A helper container runs the script as
-/// long as the fault lasts. The script delays incoming packets, because holding back outgoing
-/// packets would make the sender slow down. After an error, the helper stays alive for 5 seconds,
-/// so that its output can be read.
+/// The script that delays a node's packets with `netshim`. A helper container runs the script until
+/// the fault ends. The script delays only incoming packets. Delaying outgoing packets would also
+/// reduce the node's sending rate. After an error, the helper stays alive for 5 seconds, so that
+/// its output can be read.
 pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
     let Kind::Delay(ms, jitter) = wear.kind else { return None };
     let seconds = wear.until.map_or(0, |until| until.saturating_sub(now).max(1));

@@ -141,7 +141,7 @@ impl View {
     ///
     /// Agents grow a cluster only to an odd size, because an even size does not improve the failure
     /// tolerance. So a desired size of 4 normally gives 3 voters. But a cluster that already has 4
-    /// voters keeps them all, for example after a fifth has left.
+    /// voters keeps them all. This happens, for example, when one of 5 voters leaves.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -166,8 +166,8 @@ impl View {
         usize::try_from(said).ok()
     }
 
-    /// The node whose agent provides the status of the whole cluster: the leader, or the first node
-    /// that knows a leader.
+    /// Selects the node whose agent provides the status of the whole cluster. This is the leader.
+    /// If no node reports itself as the leader, it is the first node whose agent names a leader.
     fn asked(&self) -> Option<&Node> {
         let leads = self.nodes.iter().find(|node| node.leader() == Some(node.node.as_str()));
         leads.or_else(|| self.nodes.iter().find(|node| node.leader().is_some()))
@@ -178,8 +178,8 @@ impl View {
         self.nodes.iter().find_map(Node::leader)
     }
 
-    /// The number of voters. It comes from the leader's agent, or from the first agent that knows a
-    /// leader.
+    /// The number of voters that are up, as the leader's agent reports it. If that report is
+    /// missing, the number comes from the first agent that names a leader.
     pub(crate) fn voting(&self) -> usize {
         self.voters_seen().len()
     }
