@@ -120,7 +120,8 @@ fn serve(
             match message {
                 KernelMessage::Packet(packet) => late.hold(packet, came),
                 KernelMessage::DeviceGone => return Ok(()),
-                // Ignore this error. It concerns a packet whose network device was removed.
+                // Ignore an error message from the kernel. Such an error concerns a packet whose
+                // network device was removed.
                 KernelMessage::Answer(_) => {}
             }
         }

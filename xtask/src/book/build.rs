@@ -58,8 +58,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Do not check the default folder, which belongs to the toolkit. After an interrupted build,
-    // the check could mistake the leftovers in that folder for the user's files.
+    // The default folder is always accepted, because only the toolkit writes to it. An interrupted
+    // build can leave files there that `replaceable` would mistake for the user's files.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \

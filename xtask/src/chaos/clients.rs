@@ -87,7 +87,8 @@ impl Store {
                 Kind::Swapper => self.swap(node),
                 Kind::Reader => self.read(node, ANSWER).map(drop),
             };
-            // Readers ask all nodes in turn; other clients stay with a node that answers.
+            // A reading client moves to the next node after every request. The other clients move
+            // on only after a failed request.
             if done.is_err() || matches!(kind, Kind::Reader) {
                 node = (node + 1) % self.nodes.len().max(1);
             }

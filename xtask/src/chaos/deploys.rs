@@ -22,8 +22,9 @@ pub(super) struct Attempt {
 
 /// Creates a directory to deploy. It contains a graph and two files that each hold `number`.
 ///
-/// A host that applies the graph exports a note with `text`. The host also concatenates the two
-/// files into `/tmp/deploys/<number>`. The result shows whether both files reached the host.
+/// A host that applies the graph exports a small file with the content `text`. The host also
+/// concatenates the two deployed files into `/tmp/deploys/<number>`. That file shows whether both
+/// files reached the host.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(

@@ -5,7 +5,8 @@ use std::process::Command;
 use super::record::Build;
 use crate::{lab, paths};
 
-/// The sources of the agent and of the toolkit. Changes of other files do not matter.
+/// The source paths of the agent and of the toolkit. The check for uncommitted changes looks only
+/// at these paths.
 const SOURCES: [&str; 4] = ["src", "xtask", "Cargo.toml", "Cargo.lock"];
 
 /// Identifies the current build. Builds the agent first if necessary.

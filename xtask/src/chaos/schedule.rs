@@ -1,8 +1,8 @@
 //! Generates a schedule of faults from a random seed.
 //!
-//! Each fault fits the state that the earlier events have left. For example, a stopped node is
-//! never paused. Partitions never overlap each other, and neither do faults that degrade the
-//! network. The caller repairs the remaining faults at the end.
+//! A fault is chosen only if it is possible after the earlier events. For example, a stopped node
+//! is never paused. At most one partition is active at a time. Likewise, at most one packet loss,
+//! delay or rate limit is active. The caller repairs the remaining faults at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -247,9 +247,10 @@ impl World {
         }
     }
 
-    /// The actions that can come next. While two or more faults are active, further faults are
-    /// offered only one time in four, except for killing all nodes. If faults piled up, the cluster
-    /// would stop answering, and the test would have no responses to check.
+    /// Lists the actions that can come next. While two or more faults are active, the list has only
+    /// a one-in-four chance of including further node or network faults. A power failure of all
+    /// nodes is exempt from this rule. If faults piled up, the cluster would stop answering, and
+    /// the test would have no responses to check.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));
@@ -269,9 +270,9 @@ impl World {
             one(&up, Action::Kill);
             one(&up, Action::Stop);
             one(&up, Action::Pause);
-            // Leaving needs the other nodes, so a node leaves only while no fault is active. Also,
-            // keep all nodes if the cluster might have a single voter (`alone`). The leaving node
-            // could be that voter, and hold the only copy of the data.
+            // A node must reach the other nodes to leave, so it leaves only while no fault is
+            // active. No node leaves if the cluster might have a single voter (`alone`). The
+            // leaving node could be that voter, and hold the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

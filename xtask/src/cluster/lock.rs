@@ -139,8 +139,8 @@ mod tests {
     async fn address_choice_waits_for_the_previous_one() {
         let first = turn().await.unwrap();
         let second = tokio::spawn(turn());
-        // `second` must wait while `first` holds the lock. Afterwards, other tests may get the lock
-        // before `second` does.
+        // `second` must wait while `first` holds the lock. After `first` is dropped, other tests
+        // may take the lock before `second` does, so the timeout below is long.
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert!(!second.is_finished());
         drop(first);

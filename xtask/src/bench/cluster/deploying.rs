@@ -131,8 +131,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how much of a deploy's time is spent on writing files. The baseline measurement only
-/// writes to etcd, and so does not include this time.
+/// Measures how long it takes to write the files of a deploy. The etcd baseline writes no files, so
+/// this time is measured separately.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {

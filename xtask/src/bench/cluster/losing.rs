@@ -100,8 +100,8 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
 /// Waits until every member would still know all voters after a restart.
 ///
 /// A change of the voters is an entry in etcd's log. On restart, etcd applies the log only up to
-/// its saved commit index. It saves that index only together with a later entry, so this function
-/// makes further writes.
+/// its saved commit index. etcd saves the commit index only when it writes a later entry. This
+/// function therefore writes to the store, to create such entries.
 fn settle(members: &[Gateway]) -> anyhow::Result<()> {
     for _ in 0..2 {
         let first = members.first().context("no hosts")?;

@@ -28,7 +28,8 @@ const ENDED: Duration = Duration::from_secs(30);
 /// The key prefix in the store under which agents claim their host names.
 const CLAIMS: &str = "/quorate/1/host/";
 
-/// How many inotify instances a user may have; each agent has one.
+/// The kernel file that holds the maximum number of inotify instances per user. Each agent uses one
+/// instance.
 const INSTANCES: &str = "/proc/sys/fs/inotify/max_user_instances";
 /// The number of agents per user ID. It applies when the benchmark spreads the agents over several
 /// users to stay within the per-user inotify limit.

@@ -105,7 +105,8 @@ pub(super) fn sizes(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures the growth from one voter to three, when both spares are ready.
+/// Measures how long a cluster takes to grow from one voter to three. The measurement starts after
+/// the two other hosts have registered as spares.
 pub(super) fn grow(bench: &Bench) -> anyhow::Result<()> {
     let grown = bench.times(|| {
         let mut hosts = Host::set(GROWN, &bench.fresh()?)?;
@@ -133,7 +134,8 @@ pub(super) fn rolling(bench: &Bench) -> anyhow::Result<()> {
         let (mut took, mut gaps) = (Vec::new(), Vec::new());
         for _ in 0..bench.rounds {
             let hosts = bench.formed(size)?;
-            // Retry, because agents update their status only once a second.
+            // Repeat the dry run until it succeeds. It can fail at first, because agents update
+            // their status only once a second.
             until("readiness for a rolling restart", Instant::now(), FAILED, || {
                 hosts[0].cluster(&bench.programs, &["roll", "--dry-run"]).is_ok()
             })?;

@@ -35,8 +35,8 @@ pub(super) fn beside<T>(
                         return last.elapsed();
                     }
                     asked.next();
-                    // A connection to a stopped host fails immediately, so pause before trying the
-                    // next host.
+                    // Pause before trying the next host. A connection to a stopped host fails
+                    // immediately, so this loop would otherwise spin.
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 gap = gap.max(last.elapsed());

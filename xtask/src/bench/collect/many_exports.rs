@@ -86,8 +86,9 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // Publishing may cause several watch events, and it ends with the last event. The channel
-        // `closed` delivers the arrival time of each event, so drain it and keep the last time.
+        // Publishing may cause several watch events, and is complete when the last event arrives.
+        // The channel `closed` holds the arrival time of each event. Read all these times, and keep
+        // the last.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }

@@ -143,9 +143,10 @@ impl Bench {
         self.rows.push(row);
     }
 
-    /// Adds latency rows to the table. The first two are p50 and p99 over all hosts and rounds. If
-    /// `n` is above 1, a third row shows the median of each round's worst latency. `limit` is the
-    /// baseline, measured with one plain watch per host.
+    /// Adds latency rows to the table. The first two rows are p50 and p99 over all hosts and
+    /// rounds. With several hosts (`n` above 1), a third row takes the slowest host of each round,
+    /// and shows the median of these times. `limit` is the baseline, measured with one plain watch
+    /// per host.
     fn add_times(
         &mut self,
         names: [&'static str; 3],

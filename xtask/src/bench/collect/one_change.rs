@@ -54,8 +54,8 @@ fn taken(all: &[Agent]) -> anyhow::Result<Files> {
     Files::new(all.iter().map(|one| one.path("in").join("f0-0")).collect())
 }
 
-/// Starts agents that read all exports and collect one. Also returns how long the first agent took
-/// to start and write the collected file.
+/// Starts `count` agents. Each reads all exports, but collects only one file. Returns the agents,
+/// and the time that the first agent took to start and write that file.
 fn collectors(bench: &Bench, seeds: &str, count: usize) -> anyhow::Result<(Vec<Agent>, Duration)> {
     let folder = tempfile::Builder::new().prefix("collect-").tempdir_in(&bench.folder)?.keep();
     let (mut all, mut alone): (Vec<Agent>, _) = (Vec::new(), Duration::ZERO);

@@ -15,8 +15,8 @@ use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// The time to pause between two edits of the export, per collecting agent. With 100 agents, the
-/// pause is 1.1 s. It is never shorter than [`GAP`].
+/// The pause between two edits of the export is this duration times the number of collecting
+/// agents. With 100 agents, the pause is 1.1 s. The pause is never shorter than [`GAP`].
 ///
 /// Each edit makes every agent report its progress to all other agents, which can take a second.
 /// The pause lets these reports finish, so that they do not slow down the next edit.
@@ -85,8 +85,8 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
             times.0.push(files.until_all_hold(&text, began)?);
         }
         let bytes = (members.sent()? - before) / (f64::from(bench.rounds) * count as f64);
-        // Stop the agents before measuring the baseline. They would keep etcd busy with lease
-        // renewals.
+        // Stop the agents before measuring the baseline. Their lease renewals would put extra load
+        // on etcd.
         drop((exporter, all));
         let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
         let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;

@@ -187,8 +187,8 @@ pub(super) fn idle(
     n: usize,
     over: Duration,
 ) -> anyhow::Result<Vec<Row>> {
-    // Compare two agents with different numbers of files to get the memory per file. The difference
-    // excludes fixed costs such as loaded code.
+    // To get the memory per file, compare two agents that manage different numbers of files. Fixed
+    // costs such as the program's code are the same in both, and so cancel out.
     let fewer = n / 10;
     let [less, less_text] = resting(agent, &folder.join("fewer"), fewer)?;
     let mut kept = Kept::start(agent, folder, n, "")?;

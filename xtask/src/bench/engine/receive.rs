@@ -16,7 +16,8 @@ use crate::bench::table::Row;
 use crate::processes::agent::{Agent, replace};
 use crate::processes::{Process, free_port};
 
-/// How long the agent may take to write a newly sent test value to the receiving file.
+/// Time limit for the agent to write a new test value to its file, counted from when the value is
+/// sent.
 const LOST: Duration = Duration::from_secs(5);
 /// How long agents may take to find each other and to converge.
 const REST: Duration = Duration::from_secs(120);
@@ -38,8 +39,8 @@ impl Received {
         Ok(Received { file: received.join("value"), folder: received })
     }
 
-    /// Sends `rounds` test values to the agent by calling the closure `give` with each. Returns how
-    /// long each value took to appear in the receiving file.
+    /// Calls the closure `give` once per round to send a test value to the agent. Returns how long
+    /// the agent took to write each value to the file.
     fn measure(
         &self,
         agent: &Agent,
@@ -63,7 +64,7 @@ impl Received {
         Ok(times)
     }
 
-    /// Sends an initial test value and waits until it appears in the receiving file. The wait
+    /// Sends an initial test value, and waits until the agent has written it to the file. The wait
     /// includes the start-up of the agents.
     fn first(
         &self,

@@ -11,8 +11,9 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// The chapter's name: `a-intro` for the page `a/intro.md`, or `NAME` if its text starts with
-    /// `examples/NAME/README.md`. The file with the chapter's recorded output has the same name.
+    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. If the page begins by
+    /// including `examples/NAME/README.md`, the name is `NAME`. The file with the chapter's
+    /// recorded output has the same name.
     pub(crate) name: String,
     /// The settings from the chapter's header, such as its nodes and its time limit.
     pub(crate) header: Header,

@@ -1,8 +1,8 @@
 //! Checks that the commands and flags in a chapter's prose exist.
 //!
 //! Only text in backticks is checked: commands of `quorate` and `cargo xtask`, their subcommands,
-//! and flags. Several commands can have a flag with the same name. So a page that mentions a flag
-//! must also mention the command that the flag belongs to.
+//! and flags. A page that mentions a flag must also mention a command that has this flag. The
+//! flag's name alone is ambiguous, because several commands can have flags with the same name.
 
 use pulldown_cmark::{Event, Parser};
 
@@ -73,9 +73,9 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // The flag exists, but only on commands that this page does not mention. Report it
-            // anyway. Suppose two commands have `--wait`, and the command on this page renames its
-            // flag. The page is then wrong, although `--wait` still exists.
+            // The flag exists, but only on commands that this page does not mention. That is still
+            // an error. For example, a page describes `--wait` of one command, and that flag is
+            // later renamed. The page is then wrong, even if another command still has `--wait`.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -255,8 +255,8 @@ mod tests {
         ] {
             assert_eq!(seen(text), Vec::<String>::new(), "{text}");
         }
-        // Each of these pages mentions `--no-wait`, but shows no command that accepts this flag.
-        // That must be reported, although the flag exists for a command elsewhere.
+        // Each test page below mentions `--no-wait`, but shows no command that accepts this flag.
+        // The check must report each page, even though some other command has the flag.
         let ends =
             "--no-wait, but no command on this page has this flag; write it with its command";
         for text in

@@ -224,8 +224,8 @@ mod tests {
     /// three.
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
-    /// Renders every page of the book, but does not run mdBook on the result. The code blocks are
-    /// already HTML in that result, and mdBook would not change them.
+    /// Renders every page of the book, but does not run mdBook on the result. mdBook is not needed
+    /// here: rendering turns the code blocks into HTML, which mdBook would not change.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");

@@ -28,8 +28,7 @@ pub(crate) struct Named<'a> {
 pub(crate) const HELP: &str = "--help";
 
 /// The flags that were found in the completion script. The field `flags` maps each subcommand to
-/// its flags. The field `valued` has a pair of subcommand and flag for each flag that takes a
-/// value.
+/// its flags. The field `valued` lists the flags that take a value, each as `(subcommand, flag)`.
 #[derive(Default)]
 struct Options<'a> {
     flags: BTreeMap<&'a str, BTreeSet<&'a str>>,
@@ -100,7 +99,7 @@ impl Verbs {
         let value = |flag: &str| options.valued.contains(&(state, flag));
         self.flags = flags.map(|flag| ((*flag).to_owned(), value(flag))).collect();
         self.flags.insert(HELP.to_owned(), false);
-        // Limit the depth, because `help` has a subcommand `help` at every depth.
+        // Limit the depth, so that the recursion always ends.
         if depth > 4 {
             return;
         }
@@ -142,9 +141,8 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Finds a subcommand at any depth, and returns the names of its parent commands. The
-    /// parameters are two consecutive words of a command line. A subcommand matches if it has the
-    /// first word as its name and accepts the second word.
+    /// Searches all levels for a subcommand named `verb` that accepts `next` as a flag or
+    /// subcommand. Returns the names of the parent commands of `verb`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

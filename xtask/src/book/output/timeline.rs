@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::topology::escape;
 
-/// Width of the picture, in SVG units. The names of the lanes are on the left.
+/// Width of the picture, in SVG units. This includes the column of node names on the left.
 const WIDTH: f64 = 400.0;
 const NAMES: f64 = 32.0;
 /// Height of one node's row in the picture, in SVG units.

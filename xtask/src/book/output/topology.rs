@@ -58,8 +58,8 @@ impl State {
 pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     let mut roles: BTreeMap<&str, &str> = BTreeMap::new();
     let mut leader = None;
-    // Apply the leader's status last, so that it overrides the other statuses. The leader learns of
-    // membership changes first.
+    // The leader learns of membership changes before the other nodes do. So read the leader's
+    // status last, to let it override what the other nodes report.
     let leads = |(host, status): &&(String, Option<Value>)| {
         status.as_ref().is_some_and(|one| one["cluster"]["leader"] == host.as_str())
     };
@@ -87,8 +87,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
 }
 
 /// Pairs of running nodes that report each other as unreachable. Ignores a node that gets no answer
-/// from any etcd member, not even from its own. The cause is then a stopped etcd on that node, and
-/// not a network partition.
+/// from any etcd member, including the member on that node. Such a node has a stopped etcd, which
+/// must not be drawn as a network partition.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();

@@ -26,8 +26,8 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
-        // A row of a table is normally not wrapped, so the page scrolls sideways. A row is wrapped
-        // only if it is long, has no colours, and has several words in its last cell.
+        // A row of a table is normally not wrapped: the reader scrolls sideways instead. A row is
+        // wrapped only if it is long, has no colours, and has several words in its last cell.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
             html.push_str(&format!("{}\n", inline(&line)));
@@ -70,10 +70,10 @@ pub(super) fn is_help(command: &str) -> bool {
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
-    // In a list of example commands, the indentation does not distinguish a continuation from a new
-    // entry. Treat `next` as a new entry if it has a gap of two spaces, as between a command and
-    // its description. Do the same if `next` and `first` start with the same word, the program
-    // name.
+    // In a list of example commands, a wrapped line has the same indentation as a new example. So
+    // look for two other signs that `next` is a new example. It may contain two spaces in a row, as
+    // between a command and its description. Or it may start with the same word as `first`, which
+    // is the program name.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

@@ -122,8 +122,8 @@ pub(crate) fn record(
                 rules: seen.rules.iter().cloned().collect(),
                 steps: seen.steps.clone(),
             }),
-            // The block was not run this time. Its record stays. If that record is wrong, `verify`
-            // reports it.
+            // The block was not run this time. Keep its old recorded output. `book verify` reports
+            // an error if that output is wrong.
             (None, None) => blocks.extend(before.cloned()),
         }
     }
@@ -134,8 +134,8 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// Omits a new or edited block that is runnable but did not run this time. Without a saved digest,
-/// that block is still reported as changed by later checks.
+/// A new or edited block that can run gets a digest only if it ran this time. Until it has run,
+/// later checks therefore keep reporting the block as changed.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {

@@ -192,8 +192,8 @@ fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
 }
 
-/// Reports code blocks that were added, edited or removed since the recording. Skips an added or
-/// edited block if the list `reported` already has an entry for it.
+/// Reports code blocks that were added, edited or removed since the recording. Does not report an
+/// added or edited block that is already listed in the parameter `reported`.
 ///
 /// No other check notices edits to:
 /// - a hidden block,

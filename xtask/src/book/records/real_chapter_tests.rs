@@ -21,7 +21,8 @@ struct Kept {
 impl Kept {
     /// Applies `change` to a copy of the chapter's text. Returns the changed chapter and its
     /// differences from the recorded run. Returns `None` if the new text is not a valid chapter.
-    /// That counts as detecting the change, because the book would fail to build.
+    /// The tests count `None` as a detected change, because an invalid chapter makes the build
+    /// fail.
     fn drifts_after(&self, change: impl Fn(&mut Source)) -> Option<(Chapter, Vec<Drift>)> {
         let mut source = self.chapter.source.clone();
         change(&mut source);

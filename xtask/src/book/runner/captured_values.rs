@@ -44,7 +44,7 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
 /// - In a here-document with a quoted delimiter: `raw`, in which nothing is escaped.
 /// - Elsewhere: `variable`, a reference such as `${captured_NAME}`.
 ///
-/// A shell would not expand that reference in the first two cases.
+/// The first two cases need the value itself, because a shell does not expand variables there.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;

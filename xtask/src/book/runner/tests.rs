@@ -482,8 +482,8 @@ fn standard_error_is_shown_separately_on_request() {
     assert_eq!(reports(&outcome.drifts), "");
     let noted = stage.noted.lock().expect("not poisoned").join("\n");
     assert!(noted.contains("( cd /root && one\n) >$t/1"), "{noted}");
-    // Runs the same script in a shell of this machine. Checks both streams, their order and the
-    // exit code.
+    // The fake cluster only logged the script. Now run that script in a real shell on this machine.
+    // Check stdout, stderr, their order and the exit code.
     let home = noted.trim_start_matches("h1: ").replace("cd /root", "cd /");
     for (command, exit, wanted) in [
         ("(echo err >&2; printf out)", 0, "out\nstderr:\nerr\n"),

@@ -174,7 +174,8 @@ impl Author<'_> {
             Some(ready) => ready,
             None => self.prepare(text, first)?,
         };
-        // Show the edited block immediately, without waiting for the later blocks.
+        // Run only the edited block at first, so that the page can show its output before the later
+        // blocks have run.
         let mut whole = true;
         let mut differed = self.play(text, &mut ready, first + 1, &mut whole)?;
         let before = self.library.record(&chapter.name)?;

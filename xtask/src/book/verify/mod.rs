@@ -244,8 +244,9 @@ fn rounds(
     Ok((all, second))
 }
 
-/// Checks the book as a whole. Every general redaction rule must have matched something, and the
-/// book must meet its size limits.
+/// Checks the book as a whole. Each redaction rule that applies to all chapters must have matched
+/// some output. The book must also meet its size limits, such as a minimum number of blocks that
+/// run.
 fn overall(
     library: &Library,
     pages: &[Page],
@@ -353,8 +354,9 @@ type Same = fn(&[String], &[String]) -> bool;
 /// of a graph. The new lines must equal the recorded lines exactly.
 const MADE: Same = |now, then| now == then;
 
-/// Compares a chapter and its new pictures and tables with the stored record of an earlier run.
-/// Returns the differences, except for blocks that already have an entry in `played.drifts`.
+/// Compares a chapter with the recording of an earlier run. Also compares the pictures and tables
+/// from this run with the recorded ones. Returns the differences, except for blocks that already
+/// have an entry in `played.drifts`.
 fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Drift> {
     let chapter = &played.page.chapter;
     let mut drifts = compare::records(chapter, record, &library.files(chapter));

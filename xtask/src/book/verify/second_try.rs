@@ -7,9 +7,9 @@ use super::{Options, Played};
 use crate::book::library::Page;
 use crate::book::records::compare::Drift;
 
-/// Turns the error of a chapter that could not run into an ordinary failed result, so that the
-/// other chapters still run. Does so only with `--keep-going` or `--again`. `logs` is the folder
-/// for the logs of the chapter's nodes.
+/// Handles a chapter that could not run. With `--keep-going` or `--again`, converts the error to an
+/// ordinary failed result, so that the other chapters still run. `logs` is the folder for the logs
+/// of the chapter's nodes.
 pub(crate) fn playable(
     page: &Page,
     logs: &Path,

@@ -24,9 +24,9 @@ const LIMIT: Duration = Duration::from_secs(3600);
 const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
-/// Maximum size of a directory that is copied to a node. It is higher than the limit of
-/// `quorate deploy`. A directory between the two limits thus reaches `quorate deploy`, whose error
-/// message lists the largest files.
+/// Maximum size of a directory that is copied to a node. This limit is higher than that of
+/// `quorate deploy`. A directory that is slightly too large is therefore rejected by
+/// `quorate deploy`, whose error message lists the largest files.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A directory that has been read into memory, to be copied to a node.

@@ -64,8 +64,9 @@ pub(crate) async fn worsen(
         let seen = match scene.wear(&new, &tools, stop).await {
             Ok(seen) => seen,
             Err(failure) => {
-                // Undo the new fault on all nodes. Undoing reapplies the older faults that are
-                // still active. Read the clock again first, so that no expired fault comes back.
+                // Undo the new fault on all nodes. `take_back` then applies the older faults again,
+                // unless they have expired. Update `scene.now` first, because some may have expired
+                // in the meantime.
                 scene.now = lock::now();
                 for new in &made {
                     scene.take_back(new, &tools).await?;
