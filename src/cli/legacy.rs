@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 
-/// Returns the message if the arguments use the old syntax.
+/// If the arguments use the old syntax, returns a message that shows the current syntax.
 pub(super) fn suggest_current_syntax(args: &[OsString]) -> Option<String> {
     let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     if words.get(1).map(String::as_str) != Some("run") {

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-/// The flags.
+/// The mgmt flags that quorate accepts for compatibility.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(super) struct Args {

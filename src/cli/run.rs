@@ -269,7 +269,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// Exit when the waiting time of --converger-timeout has passed without changes
+    /// With --converger-timeout: exit when the host has converged
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds
@@ -405,8 +405,9 @@ fn start_logging(format: LogFormat) {
     }
 }
 
-/// Whether this is a valid part of a log filter. Unknown words are invalid, because `tracing` would
-/// take such a word for a module name and show only that module's messages.
+/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. Unknown
+/// words are invalid, because `tracing` would take such a word for a module name and show only that
+/// module's messages.
 fn is_directive(text: &str) -> bool {
     const LEVELS: [&str; 11] =
         ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];

@@ -80,7 +80,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     super::exit_after(std::io::Write::write_all(&mut std::io::stdout(), (text + "\n").as_bytes()))
 }
 
-/// Resets the selected state directory. An error has an exit code and a message.
+/// Resets the selected state directory. On failure, returns an exit code and a message.
 pub(super) fn reset(which: &Which, why: &str, keep: Keep) -> Result<reset::Reset, (u8, String)> {
     let folder = which.state_folder().map_err(|why| (EXIT_FAILED, why))?;
     let host = reset::owner(&folder).map_err(|why| (EXIT_REFUSED, why))?;

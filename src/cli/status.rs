@@ -225,7 +225,8 @@ fn render(status: &Value) -> String {
     out
 }
 
-/// Lists the hosts of each deploy, newest deploy first, for example `3: h1 h2, 2: h3`.
+/// Lists which hosts run which deploy, newest deploy first. For example, `3: h1 h2, 2: h3` means
+/// that h1 and h2 run deploy 3, and h3 runs deploy 2.
 fn deploys(status: &Value) -> String {
     let mut hosts: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     for (host, id) in status["deploys"].as_object().into_iter().flatten() {
@@ -252,8 +253,8 @@ fn convergence_obstacles(status: &Value) -> Vec<String> {
     all
 }
 
-/// Whether the agent reports a problem with exports, for example one that it could not publish or
-/// one that it collected but did not apply.
+/// Whether the agent reports a problem with exports. For example, the agent could not publish an
+/// export, or did not apply a collected export.
 fn is_degraded(status: &Value) -> bool {
     status["health"] == "degraded"
 }

@@ -122,7 +122,8 @@ pub enum Event {
         /// This host's member is no longer in the cluster.
         removed: bool,
     },
-    /// The agent was asked to stop again while it is shutting down, for example by a second signal.
+    /// The agent is already shutting down and has received another request to stop, for example a
+    /// second signal.
     Wish(Mode),
     /// Time has passed.
     Time,

@@ -1,6 +1,6 @@
 //! How many votes a cluster needs, and how many of its voters may fail.
 
-/// The votes that a cluster of `voters` needs: more than half of them.
+/// Returns how many votes form a quorum: more than half of `voters`.
 pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -31,7 +31,7 @@ impl Votes {
         Votes { voters: self.voters + 1, up: self.up + 1 }
     }
 
-    /// The votes after the removal of one voter. `up` tells whether that voter answers.
+    /// The counts after one voter has been removed. `up` tells whether that voter answers.
     #[must_use]
     pub fn without(self, up: bool) -> Votes {
         let up = self.up.saturating_sub(usize::from(up));

@@ -102,8 +102,8 @@ pub fn choose_client(typed: Typed<'_>) -> Result<Addresses, StartError> {
     Ok(Addresses { listen_client, listen_peer, client, peer, seeds, tls })
 }
 
-/// Checks the new peer URLs for a recovery, and fills in the scheme and the port. The default
-/// scheme is that of the `old` URLs.
+/// Checks the new peer URLs for a recovery, and fills in the scheme and the port. A URL without a
+/// scheme gets the same scheme as the `old` URLs.
 pub fn new_peer_urls(typed: &[String], old: &[String]) -> Result<Vec<String>, StartError> {
     let tls = old.iter().any(|url| url.starts_with("https://"));
     let urls = advertised((PEER_FLAG, PEER_PORT), typed, &[], tls)?;

@@ -40,8 +40,8 @@ impl Version {
     }
 
     /// Whether an etcd of this version can join a cluster whose oldest member has the version
-    /// `oldest`. This is the case if [`Version::step_before`] allows a direct upgrade from
-    /// `oldest`.
+    /// `oldest`. It can join if a direct upgrade from `oldest` to this version is possible (see
+    /// [`Version::step_before`]).
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }

@@ -28,7 +28,7 @@ const METADATA: u64 = 1;
 /// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
 /// The member ID and the cluster ID must appear within this many records from the start of a log.
-/// They are never in the first record, which holds a checksum.
+/// The first record holds only a checksum, so the IDs come later.
 const LOOKED_AT: usize = 4;
 
 /// Reads the IDs from the start of a log. Returns `None` if there are none.

@@ -80,8 +80,8 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joining until it has caught up and is ready. A ready learner counts as
-    /// joined, because it may remain a learner for a long time. No promotion is pending here: the
-    /// controller writes an explanation only when no promotion is due.
+    /// joined, although it has no vote. The controller writes an explanation only when no promotion
+    /// is due, so a ready learner in an explanation may remain a learner for a long time.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

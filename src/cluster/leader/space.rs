@@ -18,10 +18,10 @@ const ROOM_PERCENT: u64 = 97;
 const WORTH: u64 = 128 << 20;
 /// How often to check members for free space.
 const LOOK: Duration = Duration::from_secs(30);
-/// How long a cleanup of a full store must last to count as a success.
+/// A cleanup counts as a success if the store does not fill up again within this time.
 ///
 /// A normal cleanup keeps some old revisions. If the store is full again within this time, a second
-/// cleanup removes all old revisions. If that does not last either, an operator has to find out
+/// cleanup removes all old revisions. If the store fills up once more, an operator has to find out
 /// what fills the store.
 const CURED: Duration = Duration::from_secs(600);
 /// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
@@ -370,8 +370,8 @@ mod tests {
     fn defragmentation_needs_tolerance_and_enough_free_space() {
         for (members, tolerance) in [
             ([usage(1, 300, 100), usage(2, 300, 100)], 0),
-            // The next two cases have too little unused space. The first is below the minimum
-            // number of bytes, and the second below the minimum share of the database.
+            // In the next two cases, defragmenting would free too little space. It must free more
+            // than 128 MiB (first case), and more than half of the database (second case).
             ([usage(1, 128, 1), usage(2, 128, 1)], 1),
             ([usage(1, 1_000, 500), usage(2, 1_000, 600)], 1),
         ] {

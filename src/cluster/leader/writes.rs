@@ -116,9 +116,9 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
 
 /// Requests the removal of a member whose data are lost.
 ///
-/// Also deletes two keys from the host's earlier join, so that they are not used again. With one
-/// key, the host offered to run etcd. With the other, the controller instructed the host to start
-/// etcd as a new member.
+/// Also deletes two keys from the host's earlier join, so that they are not used again.
+/// `volunteer/HOST` is the host's offer to run etcd. `nominate/HOST` is the controller's
+/// instruction to start etcd as a new member.
 ///
 /// The write succeeds only for the agent that holds the host's [`NameClaim`]. This protects a
 /// running member from a second agent that was started with a copy of the state directory. The

@@ -58,8 +58,9 @@ pub fn next(end: EtcdExit) -> AfterExit {
         // If etcd cannot start during a join, cancel the join and ask to join again. The new member
         // has no data to lose, and an unfinished join blocks other hosts from joining.
         //
-        // A version error normally needs an operator, but during a join it is retried like other
-        // errors. There it can be a false alarm: etcd also reports it when another member is down.
+        // A version error normally needs an operator. During a join, however, etcd can report a
+        // version error merely because another member is down. So the agent retries a join after a
+        // version error, as after other errors.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,

@@ -34,8 +34,8 @@ pub enum Request {
         /// How many hosts may use the token.
         uses: u16,
     },
-    /// A new join token. With it, a host can request names and addresses that are already used by
-    /// other hosts.
+    /// Create a join token with which a host can get a certificate for names and addresses that
+    /// other hosts already use.
     SharedToken {
         /// How many seconds the token is valid.
         seconds: u64,

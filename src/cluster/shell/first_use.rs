@@ -13,7 +13,7 @@ use crate::cluster::records::keys;
 use crate::store::{Change, Entry, Store, StoreError};
 
 /// How long a new host waits at most for the cluster to form, before it uses the store for other
-/// work. Seven hosts form a cluster in less time.
+/// work. This is enough time for seven hosts to form a cluster.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
 /// Decides when tasks outside the cluster module may start to use the store. They always wait for

@@ -103,8 +103,8 @@ pub struct ClusterSettings {
     /// `--insecure-network`: allow `http://` URLs even if other machines can reach them.
     pub insecure_network: bool,
     /// `--dead-after`: how long a voter must be unreachable before the controller replaces it. The
-    /// default is [`DEAD_AFTER`]. The controller also waits until the lease of the voter's agent
-    /// has expired in the store. Only the value on the controller's host takes effect.
+    /// default is [`DEAD_AFTER`]. The controller waits ten times as long if the voter's agent still
+    /// runs. Only the value on the controller's host takes effect.
     pub dead_after: Option<Duration>,
     /// The flags for TLS and authentication: certificate files, join token, etcd user and password.
     pub tls: TlsFlags,

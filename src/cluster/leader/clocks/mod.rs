@@ -31,8 +31,8 @@ const PROGRESS: Duration = Duration::from_secs(60);
 /// failed leader, and cannot know how long the learner has been ready. Waiting would delay every
 /// such failover.
 const STABLE: Duration = Duration::from_secs(10);
-/// How long the controller leaves a manually added voter alone, because the operator may still be
-/// about to start it. After this time, the controller removes the voter even if it is running,
+/// How long the controller waits before it removes a voter that an operator has added manually. The
+/// wait gives the operator time to start that voter. Afterwards, even a running voter is removed,
 /// because no agent manages it.
 const STRANGER: Duration = Duration::from_secs(60);
 
@@ -115,8 +115,8 @@ impl Clocks {
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
         for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
-            // A host's offer to run etcd counts only while the agent that made it still runs. An
-            // agent with another instance ID does not count as the same agent.
+            // A host's offer to run etcd counts only while the agent that made it still runs. So
+            // the instance ID in the offer must match the ID of the running agent.
             if agent.is_some_and(|agent| agent.instance == offer.record.instance) {
                 observation.spares.push(self.spare(seen, host, offer, now));
             }
@@ -292,15 +292,15 @@ fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     !member.name.is_empty() && seen.agent(host).is_some_and(|agent| other(&agent.instance))
 }
 
-/// Returns a reason if a member already uses a peer URL of this spare.
+/// Rejects this spare if a member already uses one of its peer URLs. Returns the reason.
 fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let same = |m: &&Member| m.peer.iter().any(|url| offer.peer.contains(url));
     let member = seen.members.iter().find(same)?;
     Some(UnusableReason::Address { host: seen.host_of(member.id) })
 }
 
-/// Returns a reason if the spare's etcd version is incompatible with the members' versions. A spare
-/// with an unknown version is allowed to join.
+/// Rejects this spare if its etcd version is incompatible with the members' versions. Returns the
+/// reason. A spare with an unknown version is allowed to join.
 fn version(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let has = Version::parse(&offer.etcd)?;
     let oldest = seen.members.iter().filter_map(|m| m.status.as_ref()?.version).min()?;

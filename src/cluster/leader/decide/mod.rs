@@ -33,7 +33,8 @@ pub struct Voter {
     /// times as long if the voter's agent still runs. A planned absence extends the limit. A dead
     /// voter is never `up`.
     pub dead: bool,
-    /// The voter has asked to leave, or has to leave because of a label or lost data.
+    /// The voter has asked to leave, or must leave. It must leave if its host has lost its etcd
+    /// data, was decommissioned, or has the label `quorate/vote=no`.
     pub leaving: bool,
     /// Whether the voter has to leave because its host has no usable etcd data left.
     pub data_lost: bool,
@@ -88,9 +89,9 @@ pub enum RemovalReason {
 impl RemovalReason {
     /// Returns the reason as human-readable text.
     ///
-    /// Do not reword the texts of [`Self::FAILURES`]. The text is stored in the record of a
-    /// membership change. A controller recognises a failed join by comparing the stored text with
-    /// its own, and that controller may run another version of quorate.
+    /// Do not reword the texts of [`Self::FAILURES`]. One controller stores the text in the record
+    /// of a membership change. Another controller, perhaps of another quorate version, may read
+    /// that record. It recognises a failed join only if the text matches exactly.
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",

@@ -17,7 +17,8 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     }
     let acts_on = |member: u64| match action {
         Some(Action::Promote { id } | Action::Remove { id, .. }) => *id == member,
-        // This action is the first step in removing the current leader.
+        // Moving the leadership is the first step in removing the current leader. So this action
+        // counts as a change to the leader.
         Some(Action::MoveLeader { .. }) => member == seen.leader,
         _ => false,
     };

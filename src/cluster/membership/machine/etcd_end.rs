@@ -105,8 +105,8 @@ impl Membership {
         now: Duration,
     ) -> Vec<Command> {
         let then = match self.stage {
-            // In the stage `Spawning`, this event means that etcd could not start because the
-            // member's data are missing.
+            // In the stage `Spawning`, `Event::ChildEnded` means that etcd could not start because
+            // the member's data are missing.
             Stage::Spawning
             | Stage::Starting { .. }
             | Stage::Accepting { .. }

@@ -32,8 +32,9 @@ pub(super) const REFUSED: Duration = Duration::from_secs(10);
 /// restarts etcd. The two values are the initial delay, and how many times the delay can double.
 ///
 /// A restart can succeed if disk space was freed or the other members have regained a quorum. The
-/// delay grows because the controller replaces a member only after a long, unbroken outage. With
-/// frequent restarts, a failing member might never be down for long enough.
+/// delay grows so that the controller can eventually replace the failing member. The controller
+/// does that only after a long, unbroken outage, and frequent restarts could keep interrupting the
+/// outage.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.
@@ -72,7 +73,7 @@ pub(super) enum Stage {
     /// expected cluster ID and the expected member ID.
     Starting {
         since: Duration,
-        /// The time at which the state machine last checked whether etcd still has no leader.
+        /// When the state machine last checked whether to report "waiting for quorum".
         judged: Duration,
     },
     Accepting {
@@ -355,9 +356,8 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // The update of this host's URLs in the member list has timed out. Start etcd anyway,
-            // since its outgoing connections to the other members work even with the old URLs
-            // listed.
+            // The update of this host's URLs in the member list has timed out. Start etcd anyway:
+            // it can connect to the other members even while the list contains its old URLs.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }

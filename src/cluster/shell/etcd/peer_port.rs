@@ -73,7 +73,8 @@ where
     TokioIo<S>: Read + Write,
 {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
-    // The task ends after the response, or when the sender is dropped.
+    // This task drives the HTTP connection. It ends after the response, or when `sender` is
+    // dropped.
     tokio::spawn(connection);
     let request = Request::get(PATH).header(HOST, host).body(Empty::<Bytes>::new()).ok()?;
     let answer = sender.send_request(request).await.ok()?;

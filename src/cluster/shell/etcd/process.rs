@@ -36,7 +36,7 @@ const LOG_BYTES: u64 = 8 << 20;
 /// The minimum time between two log lines about the same kind of etcd error.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
 /// How many signals can be queued for the supervising task. The agent sends only SIGTERM and
-/// SIGKILL, once each.
+/// SIGKILL, normally once each.
 const ORDERS: usize = 4;
 /// The time limit for `etcd --version`. The command normally takes 40 ms, but much longer when
 /// hundreds of agents start at once on a small machine.
@@ -248,8 +248,8 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. A full channel means that the agent is repeating
-        // a signal, because there is room for one of each signal that it uses.
+        // channel means that the child has exited. The channel has room for every kind of signal
+        // that the agent sends, so it fills up only if the agent repeats a signal.
         self.orders.try_send(signal).ok();
     }
 

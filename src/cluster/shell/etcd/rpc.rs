@@ -114,9 +114,8 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port. etcd answers on this port even
-    /// if it has not had a leader yet. From 3.6 on, the port serves only the member list. This
-    /// method then builds a status from that answer, with only the cluster ID and member ID filled
-    /// in.
+    /// if it has not had a leader yet. From 3.6 on, the port serves only the member list. With
+    /// those versions, the returned status contains only the cluster ID and the member ID.
     ///
     /// The status is requested only after the member list contains `id`. etcd 3.4 panics if a
     /// status request arrives before it has read its own membership from its log.

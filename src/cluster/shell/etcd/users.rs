@@ -158,7 +158,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Creates the etcd user of a decommissioned host again, if authentication is enabled.
+    /// Recreates the etcd user of a host that was decommissioned. Does nothing if authentication is
+    /// disabled.
     pub async fn auth_readmit(&self, host: &str) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         match record(&agent).await? {

@@ -38,8 +38,9 @@ const CALM: Duration = Duration::from_secs(1);
 /// learner is starting, and after a membership change with an unknown result.
 const FORMING: Duration = Duration::from_millis(15);
 /// While a learner is catching up, the controller waits this long before it reacts to a store
-/// event. Every new host causes several events, and a single check then handles them all. The delay
-/// costs nothing, because the next membership change has to wait for the learner anyway.
+/// event. Every new host causes several events, and the delay lets one check of the cluster handle
+/// them all. The delay costs nothing, because the next membership change has to wait for the
+/// learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. The interval matters only until the
 /// learner opens its port. After that, a probe blocks until the learner answers.
@@ -203,9 +204,10 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // The controller cannot act until this host has claimed its name, so also wake up when the
-        // channel `claim` changes. The watch on the store is not enough for that. The watch fires
-        // before the channel is updated, so the loop would still see no claim and go back to sleep.
+        // The controller cannot act until this host has claimed its name. The loop reads that claim
+        // from the channel `claim`, so also wake up when the channel changes. Watching the store is
+        // not enough: the watch fires before the channel is updated. The loop would then find no
+        // claim and go back to sleep.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -300,7 +302,8 @@ async fn look(
 }
 
 /// Tries to make this agent the controller. Returns `None` if the host's name is not registered in
-/// the store, if another agent was faster, or if reading the cluster's state took over [`BRISK`].
+/// the store, if another agent was faster, or if reading the cluster's state took longer than
+/// [`BRISK`].
 async fn claim(
     agent: &Context,
     store: &EtcdStore,

@@ -32,8 +32,8 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The claim to its host name under which the agent wrote its offer to run etcd. Set only in
-    /// the event that reports the offer as written.
+    /// The agent's claim to its host name, at the time when the agent wrote its offer to run etcd.
+    /// Set only in the event that reports this write.
     claim: Option<NameClaim>,
 }
 
@@ -126,9 +126,9 @@ struct MembershipRunner<'a> {
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// This host's reservation of its name in the store, as of its last offer to run etcd. The
-    /// offer expires together with the reservation. The future in the field `lost` completes when
-    /// the reservation expires or is replaced.
+    /// The claim to the host name that this agent held when it last offered to run etcd. The offer
+    /// expires together with this claim. The future in the field `lost` completes when the claim
+    /// expires or is replaced.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

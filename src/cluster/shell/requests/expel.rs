@@ -26,7 +26,7 @@ impl Operator {
     /// Checks that this host can expel `host`.
     ///
     /// # Errors
-    /// `host` is this host.
+    /// Fails if `host` names this host: a host cannot expel itself.
     pub fn may_expel(&self, host: &str) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         match host == agent.host {

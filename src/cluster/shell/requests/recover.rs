@@ -19,14 +19,14 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after this agent has stopped, and asks the other voters again
-            // whether the quorum is lost. For that, it needs a certificate from the state
-            // directory. If the user provides the certificates, that directory has none, and the
+            // The recovery runs after this agent has stopped. It contacts the other voters to check
+            // again that the quorum is lost, using a certificate from the state directory. But a
+            // host with its own certificates (`--cert-file`) has none in that directory, so the
             // recovery would fail.
             //
-            // The option `--from` lets the recovery proceed without answers from the voters. So in
-            // that case, act as if the user had passed `--from` with this host's name. Do so only
-            // if the call to `lost()` above has confirmed the loss of the quorum.
+            // With `--from`, the recovery needs no answers from the voters. So on a host with its
+            // own certificates, set `--from` to this host's name. Do so only if `lost()` above has
+            // confirmed that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

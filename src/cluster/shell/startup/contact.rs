@@ -19,8 +19,8 @@ use crate::cluster::state_folder::StateIdentity;
 /// members without a quorum might not answer until this member runs.
 ///
 /// But a healthy cluster must have time to answer, even on a slow network. Suppose this machine was
-/// cloned from a member that is still running. The agent learns that only from the cluster's
-/// answer. Without the answer, it would start a second etcd for the same member.
+/// cloned from a member that is still running. Only the cluster's answer tells the agent that it is
+/// a clone. Without the answer, it would start a second etcd for the same member.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.

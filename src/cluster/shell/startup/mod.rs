@@ -108,8 +108,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         }
         _ => tls.needs_token()?,
     }
-    // This host is not a member now, but it may have been one in an earlier run. It may then still
-    // have a member's certificate and rights, which it gives up below.
+    // This host is not a member now, but it may have been one in an earlier run. If so, it may
+    // still have a member's certificate and rights. The code below gives them up.
     let former = first == Start::Seek && identity.phase == Phase::None;
 
     let ours = !config.flags.no_server;

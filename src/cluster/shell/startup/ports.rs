@@ -107,7 +107,8 @@ fn tables() -> impl Iterator<Item = String> {
     ["/proc/net/tcp", "/proc/net/tcp6"].iter().filter_map(|table| fs::read_to_string(table).ok())
 }
 
-/// Returns the user whose process listens on the port, unless the agent runs as the same user.
+/// Returns the user whose process listens on the port. Returns `None` if that is the agent's own
+/// user.
 fn other_user(at: SocketAddr) -> Option<String> {
     let users = tables().flat_map(|table| {
         listeners(&table, at.port()).iter().map(|row| row.user).collect::<Vec<_>>()

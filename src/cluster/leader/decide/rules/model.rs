@@ -285,8 +285,8 @@ fn check_gain(seen: &DecisionInput, id: u64) {
     }
 }
 
-/// Checks that a shrinking cluster stays spread over its zones. The only voter of a zone must not
-/// be removed if a voter from a zone with several members could go instead.
+/// Checks that a shrinking cluster stays spread over its zones. If possible, the removed voter must
+/// come from a zone with several members, so that no zone loses its only voter.
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;

@@ -80,7 +80,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
         }
         Host::Spare => Host::Barred,
         // Simulate an operator who manually adds a voter that is down. The cluster may then need
-        // one more vote for a quorum. So do this only if the cluster has a vote to spare.
+        // one more vote for a quorum. So add the voter only if the failure tolerance is at least 1.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
