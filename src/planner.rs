@@ -58,11 +58,12 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// False if a problem, such as a conflict, keeps out an export that this host may have applied
-    /// earlier. The agent must then leave the files from that export alone.
+    /// False if an export is left out of the graph because of a problem, such as a conflict. This
+    /// host may have applied that export earlier, so the agent must not purge its files.
     pub(crate) is_whole: bool,
-    /// True if the planner reused the previous graph. Only the fields and meta parameters of
-    /// collected resources may have changed. The graph file and its exports are the same as before.
+    /// True if the planner updated the previous graph instead of compiling a new one. In that case,
+    /// only the fields and meta parameters of collected resources can have changed. The graph file
+    /// is unchanged, and so are the resources that this host exports.
     pub(crate) is_amended: bool,
     /// One line for each export that is not applied, and for each warning.
     pub(crate) messages: Vec<String>,
@@ -74,13 +75,15 @@ pub(crate) struct Plan {
     pub(crate) pending_removals: Vec<Collected>,
 }
 
-/// Makes each plan from the previous one, so that the cost depends only on the changes.
+/// Computes each [`Plan`]. It reuses the results of the previous plan to avoid repeating work for
+/// unchanged input.
 #[derive(Clone, Default)]
 pub(crate) struct Planner {
     collector: Collector,
     made_of: Option<MadeOf>,
     graph: Arc<Graph>,
-    /// A warning if a `hosts` list has this host's name with the wrong capitalization.
+    /// The warning to show if a `hosts` list names this host in the wrong case, such as `Web1` for
+    /// `web1`.
     misnamed: Option<String>,
     /// The resources that this host has collected from other hosts and now applies.
     collected: Vec<Collected>,
@@ -278,8 +281,8 @@ impl Planner {
         &self.collected
     }
 
-    /// The deadline for the next call of [`Planner::step`]. That call is needed even if the input
-    /// is unchanged. The deadline uses the same clock as that method.
+    /// The time at which [`Planner::step`] must be called again, even if the input is unchanged.
+    /// The time is on the same clock as the parameter `now` of `step`.
     pub(crate) fn next_look(&self) -> Option<Duration> {
         self.next_look
     }
@@ -340,7 +343,8 @@ pub(crate) fn explain(
     trace::explain(collector::Input { applied: collected, ..input })
 }
 
-/// Returns a warning if a `hosts` list has this host's name with the wrong capitalization.
+/// Returns a warning if a `hosts` list names this host in the wrong case, such as `Web1` for
+/// `web1`.
 fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     let host = &me.host;
     program.name_in_other_case(me).map(|name| {

@@ -1,11 +1,12 @@
 //! Encrypts ("seals") data so that only selected hosts can decrypt it.
 //!
-//! The data is encrypted once with its own content key (ChaCha20-Poly1305). This key is encrypted
-//! for each host with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). All random values
-//! are derived from the sender's private key, the data and the recipients. Sealing the same data
-//! again therefore gives the same bytes. From the identical bytes, an observer learns only that the
-//! data is unchanged. Because sealing uses no random number generator, a bad generator cannot
-//! weaken it.
+//! The data is encrypted once with ChaCha20-Poly1305, using a symmetric key that serves only this
+//! data (the content key). The content key is then encrypted for each host with HPKE (RFC 9180:
+//! X25519, HKDF-SHA256, ChaCha20-Poly1305). Values that would normally be random, such as the
+//! content key, are derived from the sender's private key, the data and the recipients. Sealing the
+//! same data again therefore gives the same bytes. From the identical bytes, an observer learns
+//! only that the data is unchanged. Because sealing uses no random number generator, a bad
+//! generator cannot weaken it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -306,7 +306,7 @@ fn closed_output_pipe_causes_no_panic() {
         (&["run", "--tmp-prefix", "yaml", wrong], 1),
         (&["run", "--tmp-prefix", "yaml", "/nowhere"], 1),
     ] {
-        // The other ends of the pipes are closed, so each write fails.
+        // Creates a pipe whose read end is closed, so that each write to the pipe fails.
         let closed = || {
             let (reader, writer) = std::io::pipe().expect("a pipe");
             drop(reader);

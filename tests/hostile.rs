@@ -15,8 +15,8 @@ use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
 /// The limit for the peak memory of a process, in KiB. An agent that manages one file needs a tenth
-/// of this limit. The rest is for the largest graph file, which is copied a few times while it is
-/// read.
+/// of this limit. The remaining memory is needed to read the largest graph file, because the
+/// program copies the text a few times.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// Time limit for the program's response on a busy machine, in seconds.

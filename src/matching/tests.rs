@@ -145,7 +145,8 @@ fn value_in_a_path_is_a_single_part_of_it() {
         assert!(path(&format!("/srv/{{{{ '{wrong}'|subpath }}}}")).is_err(), "{wrong:?}");
         assert!(path(&format!("/srv/{{{{ '{wrong}' }}}}")).is_err(), "{wrong:?}");
     }
-    // If another filter changes the result of `subpath`, the value is checked again.
+    // `subpath` accepts `a/..b`, but `trim` then turns it into `a/..`. So the path must be checked
+    // again after `trim`.
     assert!(path("/srv/{{ 'a/..b'|subpath|trim('b') }}").is_err());
     assert_eq!(literal_prefix("/srv/{{ host }}/a"), Some("/srv/"));
     assert_eq!(literal_prefix("/{{ host }}"), None);
@@ -234,8 +235,8 @@ fn no_source_is_too_long_or_too_deep_for_the_stack() {
     assert!(text("{% include 'x' %}").is_err() && text("{% macro m() %}{% endmacro %}").is_err());
 }
 
-/// A short template cannot use unlimited time or memory. The limits of the individual filters are
-/// tested in `tests/templates.rs`.
+/// Evaluation fails if a template needs too much time or memory, even if the template is short. The
+/// limits of the individual filters are tested in `tests/templates.rs`.
 #[test]
 fn few_words_make_no_large_value() {
     let spent = Err("evaluation needs too much time or memory".to_owned());

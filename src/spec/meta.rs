@@ -62,7 +62,7 @@ impl Meta {
     }
 }
 
-/// Shows the most important settings, and those that differ from the default.
+/// Always shows `noop` and `autoedge`. Shows any other setting only if it differs from the default.
 impl fmt::Debug for Meta {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usual = Meta::default();
@@ -137,7 +137,7 @@ pub enum SemaphoreError {
     /// The lock's name is empty, as in `:3`.
     #[error("a lock needs a name")]
     Empty,
-    /// There is a number in place of the name.
+    /// The lock's name consists only of digits, as in `3` or `3:2`.
     #[error("the name of a lock cannot be a number")]
     Number,
     /// In `NAME:COUNT`, the part after the colon is not a valid count, as in `db:0`.

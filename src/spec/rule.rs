@@ -221,9 +221,10 @@ pub enum Take {
 pub enum Consent {
     /// Allows the rule to collect resources that run programs or change the system, such as `exec`.
     Power,
-    /// Collected resources can remove files on this host.
+    /// Allows collected resources to remove files on this host.
     Remove,
-    /// Files with the setuid or setgid bit, which run with the rights of another user or group.
+    /// Allows the rule to collect files with the setuid or setgid bit. Such files run with the
+    /// rights of another user or group.
     Setid,
     /// Allows collected resources to read files on this host.
     LocalSource,

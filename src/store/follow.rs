@@ -19,8 +19,7 @@ const QUEUE: usize = 16;
 /// only about a second.
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest delay before a retry. When the store recovers, a retry notices the recovery within
-/// this time.
+/// The longest delay before a retry. After an outage ends, the next retry comes within this time.
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
 /// An event on the channel that [`follow`] returns. The receiver of these events is called the

@@ -19,8 +19,8 @@ use super::{
 /// reader that falls behind by more than this limit has to read all entries again.
 pub const HISTORY: usize = 8192;
 
-/// The number of changes after which a batch ends. The limit keeps the queues of slow readers
-/// small. A batch can be larger, because the changes of one revision always stay together.
+/// The usual maximum number of changes in one [`Batch`]. The limit keeps the queues of slow readers
+/// small. A batch can exceed the limit, because a revision is never split between batches.
 const BATCH_CHANGES: usize = 256;
 
 /// An in-memory store. Clones share the same data.

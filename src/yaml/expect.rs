@@ -87,8 +87,8 @@ pub(super) fn texts(subject: &str, value: &Node, sink: &mut Findings) -> Option<
     items.iter().map(|item| scalar::text(subject.trim_matches('`'), item, sink)).collect()
 }
 
-/// The field with this name. `lead` is the start of the error message if the kind has no such
-/// field.
+/// Looks up the field `name` in `kind`. If there is no such field, reports an error whose message
+/// starts with `lead`.
 pub(super) fn field(
     kind: &Kind,
     lead: &str,
@@ -107,7 +107,8 @@ pub(super) fn field(
     found
 }
 
-/// The kind with this name. `lead` is the start of the error message if the kind is unknown.
+/// Looks up the resource kind `name` in `kinds`. If there is no such kind, reports an error whose
+/// message starts with `lead`.
 pub(super) fn kind<'a>(
     kinds: &[&'a Kind],
     lead: &str,

@@ -202,7 +202,7 @@ fn mutated() -> impl Strategy<Value = String> {
     })
 }
 
-/// Checks properties that apply to any text.
+/// Parses `text`, and checks the invariants that must hold for both valid and invalid input.
 fn holds(text: &str) -> Result<(), TestCaseError> {
     let (program, found) = parse(text);
     prop_assert_eq!(program.is_some(), !found.iter().any(Diagnostic::is_error));

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::hosts::{Host, hosts, of, up, writer};
 
-/// The longest allowed pause between two writes while the cluster is resized. A tenth of a second
-/// is usual.
+/// The longest allowed pause between two writes while the cluster is resized. The pause usually
+/// lasts about 0.1 s.
 const GAP: Duration = Duration::from_secs(2);
 
 #[test]

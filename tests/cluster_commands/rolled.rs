@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::hosts::{hosts, of, up, writer};
 
-/// The longest allowed pause between two writes. A fifth of a second is usual.
+/// The longest allowed pause between two writes. The pause usually lasts about 0.2 s.
 const GAP: Duration = Duration::from_secs(3);
 
 #[test]

@@ -71,8 +71,8 @@ fn cluster_with_own_authority_recovers() {
     assert!(asks.out.starts_with("etcd authentication enabled"), "{}", asks.all());
 }
 
-/// The cluster uses certificate files from an external CA. Their paths are flags of the agent, so
-/// `recover` does not know the paths while the agent is stopped.
+/// The cluster uses certificate files from an external CA. The agent gets their paths from its
+/// command line. So `cluster recover` does not know the paths while the agent is stopped.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
@@ -242,8 +242,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // The test needs a former voter that once received the CA's key. Every voter receives that key,
-    // including h3. So replace the voter h3 with h4.
+    // The test needs a host that once received the CA's key, but is no longer a voter. h3 is a
+    // voter, so it has received the key. Let h4 replace h3 as a voter.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {
@@ -276,8 +276,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         assert_eq!(has_key, host.name != "h3", "{}", host.name);
         assert!(!host.state().join("tls/next.key").exists(), "{}", host.name);
     }
-    // The host that was off still has a certificate from the old CA, so the host needs a new join
-    // token.
+    // h5 was down while the CA was replaced. Its certificate is still from the old CA, so h5 needs
+    // a new join token.
     let token = hosts[2].cluster(&["token", "--json"]);
     let token = token.json()["token"].as_str().unwrap().to_owned();
     off.join_secured(Some(&seed), &["--token", &token]);

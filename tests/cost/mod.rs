@@ -36,8 +36,8 @@ fn at_rest(site: &Site, n: usize) -> Agent {
     });
     let mut before = None;
     wait_for(60, "the agent becomes idle", || {
-        // The agent counts as idle once it has slept for 100 ms without waking. Wake-ups that are
-        // further apart cause no real load.
+        // The agent counts as idle once it has slept for 100 ms without waking. An agent that wakes
+        // less often than every 100 ms causes no real load.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
         (std::mem::replace(&mut before, now) == now).then_some(())

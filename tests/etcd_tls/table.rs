@@ -143,9 +143,9 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 
 /// Whether the host `name` can get the CA key by pretending to run an etcd member.
 ///
-/// The store has a record for each member, which says which host runs it. This function overwrites
-/// the record of the member `one` with the host `name`. It then requests the key with that host's
-/// credentials.
+/// The store has a record for each member, which says which host runs it. This function changes the
+/// record of the member `one`, so that the record points to the host `name`. It then requests the
+/// key with that host's credentials.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

@@ -96,7 +96,7 @@ fn disconnected_client_keeps_files_and_collects_afterwards() {
         wait_with(seconds, what, is)
     };
     collected("one", LONG);
-    // The client knows only one host. That host stops answering.
+    // Freeze the etcd of the seed, which is the only host that the client knows.
     seed.signal_etcd(Signal::SIGSTOP);
     std::thread::sleep(Duration::from_secs(6));
     fs::remove_file(host.folder().join("own")).unwrap();

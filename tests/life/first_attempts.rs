@@ -234,7 +234,8 @@ fn three_commands_create_a_cluster_with_unique_names() {
         })
         .collect();
     for (host, agent) in hosts.iter().zip(&agents) {
-        // The test support code expects the state directory under a fixed name.
+        // Find the state directory that `--tmp-prefix` created. Then link to it from
+        // `host.state()`, where the test helpers look for it.
         let made: PathBuf = wait_with(
             LONG,
             || agent.log(),

@@ -11,7 +11,7 @@ use crate::support::host::{Host, WITH_FAULTS, healthy, insist};
 use crate::support::writer::Writer;
 use crate::support::{Agent, LONG, PROGRAM, wait_with};
 
-/// The joining host is killed at each of its steps, and started again.
+/// For each step of joining a cluster, kills a new host at that step and then restarts the host.
 #[test]
 fn joining_host_killed_at_any_step_joins_at_next_start() {
     let seed = Host::new("h1");

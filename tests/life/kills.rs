@@ -105,7 +105,7 @@ impl Site {
             kill(&self.hosts[victim], &mut self.agents[victim]);
         }
         if moment.during == During::Leaving {
-            // Leaving can take longer if the controller was killed.
+            // If the test killed the controller, h3 may still be leaving. Wait until h3 exits.
             if victim != 2 {
                 let code = self.agents[2].exit_code(LONG);
                 assert_eq!(code, 0, "{}", self.agents[2].log());

@@ -110,7 +110,7 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
     });
     println!("both are out {:?} after they were killed", killed.elapsed());
     // The lease on a dead host's name normally expires within 10 s. But a newly elected etcd leader
-    // renews all leases, so this can take up to 21 s.
+    // renews all leases, so the lease can last for up to 21 s.
     assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
     agents[3] = start(3);
     agents[4] = start(4);

@@ -27,7 +27,7 @@ resources:
 ";
 /// The number of cases that run in parallel. It can be high, because the agents mostly wait.
 const AT_ONCE: usize = 12;
-/// The number of runs if `QUORATE_OPTIONS` is not set.
+/// The number of test cases to run if `QUORATE_OPTIONS` is not set.
 const USUAL: usize = 12;
 /// How long each agent runs, in seconds. This is enough time to decide which files to purge.
 const DECIDES: &str = "9";
@@ -173,7 +173,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     [&options[..], graph].concat()
 }
 
-/// Everything that can be wrong with the options of a host.
+/// Lists the mistakes to try on the command line `words`: missing, empty, changed and added
+/// options.
 fn wrongs(words: &[String]) -> Vec<Wrong> {
     let options = &words[..words.len() - 2];
     let mut all = vec![Wrong::AllMissing];

@@ -1,7 +1,8 @@
-//! Kills both a joining host and the controller. There are nine points where the joining host can
-//! be killed, and seven for the controller. Each test case is a pair of such points.
+//! Kills both a joining host and the controller. The joining host can be killed at one of nine
+//! steps, and the controller at one of seven. Each test case is a pair: one step of the joining
+//! host and one step of the controller.
 //!
-//! By default, the test tries seven pairs, one for each point of the controller.
+//! By default, the test tries seven pairs, one for each step of the controller.
 //! `QUORATE_PAIRS=0..63` selects all pairs, and `QUORATE_PAIRS=17` selects only pair 17.
 
 use std::collections::BTreeSet;

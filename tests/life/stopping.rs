@@ -131,7 +131,8 @@ fn every_role_stops_within_3_seconds_and_stays_a_member() {
     healthy(&again.each_ref(), 3);
 }
 
-/// The other hosts hang, so the stopping agent keeps waiting for them.
+/// Freezes the etcd of every host, so that a stopping agent keeps waiting for answers. Further
+/// signals must end that wait.
 #[test]
 fn second_signal_skips_waits_and_third_ends_everything() {
     let (hosts, [mut first, mut second, _third]) = three();

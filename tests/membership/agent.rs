@@ -40,7 +40,8 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The agent's claim on its host name, at the time when the agent offered to become a member.
+    /// A copy of `claim`, the agent's reservation of its host name. The copy is made when the agent
+    /// offers to become a member, so that a later change can be detected.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
@@ -157,7 +158,8 @@ impl World {
             Command::Accept { mode, .. } => {
                 let host = &mut self.hosts[i];
                 host.folder.member = host.child.as_ref().and_then(|c| c.member);
-                // The first host writes the cluster's records before it counts as a member.
+                // A host that creates the cluster does not count as a member yet. It must first
+                // write the cluster's records to the store.
                 if mode == Mode::New {
                     return None;
                 }

@@ -128,8 +128,8 @@ pub(crate) struct World {
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,
-    /// The time of the last fault. Decisions made before that fault may not match the state after
-    /// it.
+    /// The time of the last fault. Some checks skip decisions that were made without knowledge of
+    /// that fault.
     pub(crate) disturbed: u64,
     pub(crate) wrong: Option<String>,
 }
@@ -225,8 +225,8 @@ impl World {
         })
     }
 
-    /// Returns the moment from which both the host's agent and its etcd have been running. Returns
-    /// a time far in the future if either is not running.
+    /// The host's agent and its etcd have both run without interruption since the returned time.
+    /// Returns a time far in the future if either is not running.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {
@@ -485,8 +485,8 @@ impl World {
                 return;
             }
         }
-        // This fault was not a network partition, since that case returns above. Reconnect all
-        // hosts now, so that no earlier partition lasts for ever.
+        // After any of the faults above except a network partition, reconnect all hosts. Otherwise,
+        // an earlier partition could last for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 

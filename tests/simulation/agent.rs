@@ -221,8 +221,8 @@ impl Agent {
         );
         let fresh = format!("{} {}", self.host, self.me.run);
         match standing(&self.me, self.roster.present(&self.host), &own, self.written) {
-            // `Inherited` cannot occur here. It requires `named_at`, which is always `None` for a
-            // simulated agent.
+            // `Inherited` cannot occur here. That state requires a host name that the cluster has
+            // reserved (`self.me.named_at`), and simulated agents reserve no names.
             PresenceState::Taken { .. } | PresenceState::Inherited { .. } => None,
             PresenceState::Ours { lease, session, revision } => {
                 self.lease = Some(lease);

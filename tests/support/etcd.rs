@@ -38,8 +38,9 @@ struct Block {
 impl Block {
     fn take() -> Block {
         let blocks = (PORTS.end - PORTS.start) / BLOCK;
-        // The process ID decides which block of ports to try first. This avoids blocks that other
-        // test programs used recently, whose ports may still be closing.
+        // Use the process ID to choose the block of ports to try first. This helps to avoid a block
+        // that another test program has just used, because ports in that block may still be
+        // closing.
         let start = std::process::id() % u32::from(blocks);
         for n in 0..blocks {
             let block = (start as u16 + n) % blocks;

@@ -47,9 +47,9 @@ pub(crate) struct Exported {
 /// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
 /// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long the connection settings for a URL (an `Endpoint`) are cached. This also limits how long
-/// a server's certificate goes unchecked. Connections from a cached `Endpoint` resume earlier TLS
-/// sessions, which skips the certificate check.
+/// How long the connection settings for a URL (an `Endpoint`) are cached. A connection from a
+/// cached `Endpoint` resumes an earlier TLS session, and does not check the server's certificate
+/// again. So this time also limits how long a certificate goes unchecked.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);

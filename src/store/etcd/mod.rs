@@ -88,7 +88,8 @@ impl EtcdStore {
 
     async fn acquire(&self) -> Bound {
         if let Some(turn) = &self.ready {
-            // If the sender is gone, there is nothing to wait for.
+            // Ignore the error: `wait_for` fails only if the channel's sender was dropped. The
+            // request then goes ahead.
             drop(turn.clone().wait_for(|ours| *ours).await);
         }
         self.endpoints.acquire().await

@@ -47,8 +47,8 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Keys that were
-    /// only prepended for parsing (see [`KeyPath::heading`]) are left out, here and in `kinds`.
+    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Neither this
+    /// list nor `kinds` includes the keys that [`KeyPath::heading`] prepended for parsing.
     keys: Vec<String>,
     /// The keys below `resources`, such as `file`.
     kinds: Vec<String>,

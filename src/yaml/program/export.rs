@@ -25,7 +25,7 @@ const LABEL_MAX: usize = 128;
 /// The maximum length of a channel name, in bytes.
 const CHANNEL_MAX: usize = 32;
 
-/// Reads the export settings from a map. `when` defaults to `ready`.
+/// Reads the export settings from a map. If the key `when` is missing, its value is `ready`.
 pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms {
     let mut terms = (*Terms::ready()).clone();
     for Entry { key, value } in entries {
@@ -197,9 +197,9 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
         }
         (HostSelector::Names(names), Some((_, Data::List(items)))) => {
             for (name, item) in names.iter().zip(items) {
-                // Skip a name that differs from the entry in the graph file. This happens if the
-                // `to` list was already rejected with an error. Then `names` holds the default
-                // pattern `*`, which the user did not write.
+                // Report a pattern only if the user wrote it in the graph file. If the `to` list
+                // was already rejected with an error, `names` holds the default pattern `*` instead
+                // of the user's entries.
                 let as_read = matches!(&item.data, Data::Scalar { text, .. } if text == name);
                 if as_read && HostName::parse(name).is_err() {
                     refuse(item.span, &format!("contains the pattern `{name}`"), sink);

@@ -22,7 +22,7 @@ pub(crate) struct ReadSoFar {
     /// message.
     pub(crate) unknown_kinds: BTreeSet<String>,
     /// The indices of resources with mistakes in their fields. Missing fields are not reported for
-    /// such a resource, because a field may be missing only due to the reported mistake.
+    /// such a resource, because the reported mistake may be the reason why a field is missing.
     pub(crate) damaged: BTreeSet<usize>,
     /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,

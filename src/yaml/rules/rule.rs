@@ -493,8 +493,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reports the error that `rule` must limit the paths of its resources to a directory. Does
-    /// nothing if resources of the given kind have no path.
+    /// Reports an error that asks the user to restrict the rule's resources to one directory, for
+    /// example with `within`. Does nothing if resources of the given kind have no path.
     fn needs_directory(&mut self, rule: &FullRule, kind: &Kind) {
         let Some(place) = kind.places().first() else { return };
         let (keys, fields) = match (&rule.gather, kind.name()) {

@@ -37,7 +37,8 @@ pub(crate) fn mend(text: &str) -> Option<Mended> {
             out.push(' ');
             (rest, at) = (&rest[1..], at + 1);
         } else {
-            // An escaped backslash does not start another escape sequence.
+            // Copy both characters of `\\` at once, so that the second backslash is not read as the
+            // start of an escape sequence.
             let taken = if rest.starts_with("\\\\") { 2 } else { c.len_utf8() };
             out.push_str(&rest[..taken]);
             at += if taken == 2 && c == '\\' { 2 } else { 1 };

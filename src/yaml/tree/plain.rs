@@ -107,8 +107,9 @@ impl<T: Taker> Lines<'_, T> {
                 self.begin(line, column, of)
             }
             Wanted::Below(above) => {
-                // A list's dashes may be in the same column as the key that holds the list. Such a
-                // list begins at its first item, two columns after the dash.
+                // YAML allows a list that is not indented: its dashes are in the same column as its
+                // parent key. For such a list, report the position of the first item as the start.
+                // That item is two columns after the dash.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }

@@ -93,7 +93,8 @@ impl Line<'_> {
         Span { start: self.start + from, end: self.start + to, line: self.number, column }
     }
 
-    /// Returns the key's byte position, the key, and the rest of the line, including any colon.
+    /// Splits a line such as `- name: a` after its key. Returns the key's byte offset in the line,
+    /// the key (`name`), and the rest of the line (`: a`).
     fn entry(&self) -> Option<(usize, &str, &str)> {
         let indent = self.text.len() - self.text.trim_start_matches([' ', '-']).len();
         let rest = &self.text[indent..];
