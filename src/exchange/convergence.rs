@@ -38,8 +38,8 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// Confirms that the host has processed a rollback, by giving the ID of the deploy that was
-    /// rolled back. If several of the host's deploys were rolled back, this is the highest ID.
+    /// The ID of the host's newest deploy that was rolled back. The host reports this ID to confirm
+    /// that it has processed the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The deploy that the host should run but has rejected, or `None` if there is no such deploy.

@@ -55,9 +55,9 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether an automatic edge from this directory to `other` is allowed. A collected directory
-    /// delays only resources that were collected from the same host. Without this restriction, one
-    /// host's failing directory could block local resources and the exports of all other hosts.
+    /// Whether an automatic edge from this directory to `other` is allowed. If the directory was
+    /// collected from a host, `other` must come from the same host. Without this restriction, a
+    /// failure of the directory could block local resources and resources from all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,

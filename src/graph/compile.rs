@@ -149,10 +149,10 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
     program.edges.iter().cloned().chain(implied).collect()
 }
 
-/// The declared edges whose ends are both in the graph. A resource that is not collected yet has no
-/// edges yet. Edges with the same ends are merged into one edge. The merged edge takes its name
-/// from the first edge that has a name. Its flag `notify` is set if any of the original edges has
-/// that flag.
+/// The declared edges whose ends are both in the graph. An edge is left out while one of its
+/// resources has not been collected yet. Edges with the same ends are merged into one edge. The
+/// merged edge takes its name from the first edge that has a name. Its flag `notify` is set if any
+/// of the original edges has that flag.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

@@ -8,8 +8,9 @@ use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// Finds the absolute path of an input file. The argument is a normalised relative path. It ends
-/// with a slash if the original path did. The error says why the path cannot be resolved.
+/// Finds the absolute path of an input file. The argument is a normalised relative path. The
+/// argument ends with a slash if the path in the graph file does. The error says why the path
+/// cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {

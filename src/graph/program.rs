@@ -96,9 +96,10 @@ impl ResourceSpec {
     /// Builds the resource, and returns all mistakes in its fields. Does nothing if the kind is
     /// unknown; `built_with` reports that error.
     ///
-    /// The built resource is cached, unless it has relative input paths or is restricted to certain
-    /// hosts. One graph file can describe many hosts, and each agent would otherwise keep the
-    /// resources of all of them in memory.
+    /// The built resource is cached, with two exceptions. A resource with relative input paths is
+    /// not cached, because those paths are not resolved yet. A resource with a `hosts` selector is
+    /// not cached either. Caching it would make each agent keep the built resources of other hosts
+    /// in memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         // Validate with placeholders for relative paths. `locate` sets the real paths later.

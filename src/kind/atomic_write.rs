@@ -83,8 +83,8 @@ pub(super) fn replace_if<'a>(
         match &old {
             Some(old) => carry(old, &file)?,
             // The new file should get exactly `mode`, so restore the bits that the umask cleared.
-            // The guard checks that the umask alone explains the current permissions. Any other
-            // permissions come from the directory's default ACL, and are left alone.
+            // Do this only if the file's permissions are `mode` minus the umask. If they are not,
+            // the directory's default ACL has set them, and they are left alone.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }

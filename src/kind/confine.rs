@@ -2,8 +2,8 @@
 //! path comes from another host, so it is not trusted.
 //!
 //! No symbolic link can lead out of that directory, no matter who creates the link, or when. Each
-//! part of the path is opened relative to its parent directory, which stays open. `..` can only
-//! return to one of these open directories.
+//! part of the path is opened relative to its parent directory, which stays open. A `..` in a
+//! link's target can only lead back to one of these open directories.
 
 use std::ffi::OsString;
 use std::io;

@@ -76,9 +76,9 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(format!("the key `{key}`{own}"))
 }
 
-/// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
-/// If the field `skiplessthan` is set, no conflict is reported: except on a refresh, the resource
-/// only raises the stored value.
+/// Describes what this `kv` does to its key, so that conflicts with other resources can be found. A
+/// `kv` with `skiplessthan` never counts as a conflict, because it accepts any greater value in the
+/// store (except on a refresh).
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -107,8 +107,9 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// With the field `skiplessthan`, a `kv` overwrites a greater value in the store only on a refresh.
-/// This enum says whether that applies, and how the two values are compared.
+/// Says whether the field `skiplessthan` is set, and whether values are compared as numbers or as
+/// text. With that field, a `kv` does not overwrite a greater value in the store, except on a
+/// refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,
@@ -168,8 +169,9 @@ enum Tried {
     /// The write may still have taken effect. Suppose the store applies it, but the answer is lost.
     /// The client sends the write again, and the store rejects this duplicate.
     ///
-    /// If the write was sent more than once, the variant holds its outcome message, such as "value
-    /// set". The run reports that message if the next attempt finds the key already correct.
+    /// If the write was sent more than once, this variant holds the message for a successful write,
+    /// such as "value set". The run reports that message if the next attempt finds the key already
+    /// correct.
     Refused(Option<String>),
 }
 
@@ -217,9 +219,9 @@ impl Kv {
         let mut unsure = None;
         for _ in 0..TRIES {
             match self.attempt(&*cx.store, &key, cx).await {
-                // The key is already correct. If `unsure` is set, the previous attempt lost the
-                // answer to its write (see `Tried::Refused`). Assume that this write corrected the
-                // key, and report a change.
+                // The key is already correct. If `unsure` is set, the previous attempt sent a write
+                // that may have succeeded (see `Tried::Refused`). In that case, assume that the
+                // write corrected the key, and report a change.
                 Ok(Tried::Done(Outcome::Unchanged)) => {
                     return Ok(unsure.map_or(Outcome::Unchanged, Outcome::Changed));
                 }

@@ -310,8 +310,9 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Tells the file watcher that this resource renames a temporary file into place, so that the
-    /// event does not trigger another run. Use it only if no other user can write to the file.
+    /// Makes the file watcher ignore the event when this resource renames a temporary file into
+    /// place. Otherwise that event would trigger another run. Use this field only if no other user
+    /// can write to the file.
     pub mover: MoveAnnouncer,
     /// Caches an open directory handle, so that consecutive resource runs on one thread can share
     /// it.

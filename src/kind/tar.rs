@@ -85,8 +85,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Tar { path, inputs, format }) as Arc<dyn Resource>)
 }
 
-/// Returns the paths of the inputs. The key of each path is the name that the input gets in the
-/// archive.
+/// Returns a map from each input's name in the archive to the input's path.
 fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<OsString, PathBuf> {
     let mut inputs = BTreeMap::new();
     if paths.is_empty() && !reader.has("inputs") {

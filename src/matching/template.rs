@@ -15,7 +15,7 @@ use crate::spec::Value;
 pub enum Scope {
     /// The template can read the variables of one export, such as `name`, and `me` (this host).
     Export,
-    /// This host.
+    /// The template can read only `me` (this host).
     Host,
     /// The template can read `me` (this host) and `exports`, the list of all exports that a
     /// `gather` rule combines.

@@ -91,8 +91,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
-/// Explains one export. The third parameter holds the ID of the resulting resource, if there is
-/// one. Otherwise it may hold a message that says why the export was not applied.
+/// Explains one export. `became` is the ID of the resource that was made from the export. If there
+/// is no such resource, `held` may contain a message with the reason.
 fn explained(
     export: &Export,
     is_proved: bool,

@@ -1,6 +1,6 @@
 //! Decides whether this agent may publish under the name of its host. If two agents published under
-//! one name, they would overwrite each other's exports forever. So a new agent waits while the name
-//! is in use. The exception is a name that the cluster has reassigned to the new agent.
+//! one name, they would overwrite each other's exports forever. So a new agent waits while another
+//! agent uses the name. The new agent does not wait if the cluster has reassigned the name to it.
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
@@ -54,9 +54,9 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// The record belongs to a predecessor, and the cluster has since given the host name to this
-    /// agent. This happens when a host is reinstalled, or when a snapshot is restored on a new
-    /// machine.
+    /// An earlier agent wrote the presence record, and the cluster has since given that agent's
+    /// host name to this agent. This happens when a host is reinstalled, or when a snapshot is
+    /// restored on a new machine.
     Inherited {
         /// The session ID of the agent that had the host name before. This agent continues under
         /// the same ID, so that the old exports do not expire before they are replaced.
@@ -83,7 +83,8 @@ pub enum PresenceState {
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
 /// has not published yet. A second agent with a copy of the state directory has the same identity
-/// as this agent. It is detected if it has published after the revision `written`.
+/// as this agent. This function detects the second agent if that agent has published after the
+/// revision `written`.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,

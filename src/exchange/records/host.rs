@@ -43,8 +43,8 @@ pub struct Publisher {
     pub instance: String,
     /// Identifies the process that wrote this record, by a random UUID that is new at each start.
     pub run: String,
-    /// The ID of the session that wrote this record. The session lasts as long as the host's
-    /// presence record has the same ID. During that time, the host's exports are live.
+    /// The session ID of the agent that wrote this record. The host's exports are live as long as
+    /// the host's presence record contains the same session ID.
     pub session: String,
     /// The version number ("generation") of the last completely written export set. Records with a
     /// higher generation belong to a set that is still being written.

@@ -7,8 +7,8 @@ use crate::exchange::{Address, ExportTopic};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::PREFIX;
 
-/// The key segment for export records. Like the segments in the next constants, it comes directly
-/// after [`PREFIX`].
+/// The key segment for export records. In a key, it comes directly after [`PREFIX`]. The same is
+/// true for the segments below.
 const RECORD: &str = "x";
 /// The first segment of the key `xo/HOST`. The record under this key summarises the host's exports.
 const PUBLISHER: &str = "xo";
@@ -90,7 +90,7 @@ pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
 }
 
 /// The inverse of [`chunk`]: extracts the digest and the piece number from a key. Returns `None` if
-/// `chunk` cannot produce the key for this host.
+/// `key` is not the key of a piece that belongs to the host `from`.
 pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
     let (digits, number) = key.strip_prefix(&bodies_prefix(from))?.split_once('/')?;
     let found = (format!("sha256:{}", decode_segment(digits)?), number.parse().ok()?);

@@ -179,9 +179,9 @@ pub fn write(exports: &[Arc<Export>]) -> String {
         let to = match &export.to {
             to if to.is_everybody() => None,
             HostSelector::Names(names) => Some(names.clone()),
-            // The recipients are selected by labels, which go into the field `to_labels`. A missing
-            // list of host names means "all hosts". Write an empty list, so that a reader that
-            // ignores `to_labels` selects no host instead.
+            // This export selects its recipients by labels, which go into the field `to_labels`.
+            // Set `to` to an empty list, because a missing `to` means "all hosts". A program that
+            // ignores `to_labels` then gives the export to no host, rather than to all hosts.
             HostSelector::Labels(_) => Some(Vec::new()),
         };
         let address = &export.address;

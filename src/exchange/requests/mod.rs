@@ -157,7 +157,7 @@ pub struct AuthRow {
     pub at: Option<u64>,
     /// The store revision at which etcd authentication took effect.
     pub proved: Option<i64>,
-    /// The etcd users, if the answering host may list them.
+    /// The names of the etcd users, if this agent has the permission to list them.
     pub users: Vec<String>,
     /// The topics that each host may export to, as `CHANNEL/KIND`.
     pub grants: BTreeMap<String, Vec<String>>,

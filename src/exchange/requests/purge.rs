@@ -57,8 +57,8 @@ pub fn closing(
         let decoded = record::decode(&address.kind, &left.value);
         let sum = sums.entry(address.slot().to_string()).or_default();
         // An unreadable record has no digest, so it cannot be added to its topic's checksum. That
-        // does no harm: a host that finds an unreadable record in a topic skips the comparison of
-        // that topic's checksum.
+        // does no harm: collecting hosts do not verify the checksum of a topic that contains an
+        // unreadable record.
         if let Some(digest) = decoded.digest {
             sum.add(Sum::of(&address.name, decoded.life, &digest));
         }

@@ -79,10 +79,12 @@ pub(super) struct Host {
     /// [`Self::is_complete`].
     pub(super) whole: bool,
     /// The state of the host, such as whether it was online, when [`Self::settle`] last ran. If the
-    /// state has changed since then, any of the host's exports may have expired or come back.
+    /// state has changed since then, any of the host's exports may have expired or become live
+    /// again.
     shown: Shown,
-    /// The checksum that this host currently contributes to the total in [`Summary`]. When the host
-    /// changes, this value is subtracted from the total, and the new checksum is added.
+    /// The checksum that was last added to [`Summary`] for this host. [`Summary`] holds the sum of
+    /// the checksums of all hosts. An update subtracts this value from the sum, and adds the host's
+    /// new checksum.
     pub(super) counted: Option<Sum>,
 }
 

@@ -1,10 +1,10 @@
 //! The roster turns changes of the store into the list of live exports. The cost of an update
 //! depends on the size of the change, not on the number of exports.
 //!
-//! All exports of a host are replaced at once, although they arrive as separate records. To this
-//! end, the host also writes a summary, the publisher record. The summary has a checksum for each
-//! topic (channel and kind). The roster compares the checksums of the topics that it watches. Until
-//! they all match, the previous exports stay in use.
+//! A host's exports arrive as separate records, but the roster switches to the new exports all at
+//! once. The exporting host also writes a summary, the publisher record, with a checksum for each
+//! topic (channel and kind). For each topic that it watches, the roster compares this checksum with
+//! the records that have arrived. Until all checksums match, the previous exports stay in use.
 //!
 //! An export with the lifetime `session` stays live until the session of the publishing agent ends.
 //! The host's presence record names the current session.
@@ -89,8 +89,8 @@ impl Roster {
     }
 
     /// Tracks only these topics (channel and kind) from now on. The records of other topics are
-    /// dropped. A host's exports then count as complete without those records. Returns whether the
-    /// live exports have changed.
+    /// dropped. They are also ignored when the roster checks whether all exports of a host have
+    /// arrived. Returns whether the live exports have changed.
     pub fn follow(&mut self, slots: BTreeSet<ExportTopic>) -> bool {
         for (name, host) in &mut self.hosts {
             let gone = |address: &&Address| !slots.contains(&address.slot());

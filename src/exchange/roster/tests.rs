@@ -226,8 +226,9 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
 
 /// The exports in `roster`, except those of h10.
 ///
-/// A test checks that the order of changes does not affect the resulting exports. That holds only
-/// for hosts that announce that their exports are complete, and h10 never does.
+/// A test checks that the order of changes does not affect the resulting exports. That is true only
+/// for a host that marks its exports as complete with a publisher record. h10 never writes such a
+/// record.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()

@@ -96,8 +96,8 @@ impl Keys {
     }
 
     /// The public key of a host. The parameter `since` is the revision at which etcd authentication
-    /// began, if it is on. A key from before that revision is ignored, because any client could
-    /// have written it.
+    /// began, or `None` if authentication is off. A key from before that revision is ignored,
+    /// because any client could have written it.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
         since.is_none_or(|since| *revision >= since).then_some(key)

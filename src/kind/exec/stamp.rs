@@ -1,7 +1,7 @@
 //! Reads, saves and loads the modification times of the files listed in `mtimes`. The saved times
 //! survive a restart.
 //!
-//! File times are compared only with each other, never with the clock.
+//! A file's modification time is compared only with its saved time, never with the current time.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;

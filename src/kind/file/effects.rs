@@ -102,7 +102,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // Bypass the cache for this second look, so that the retry starts with an empty cache.
+        // The next lines check the path again. They bypass the cache of directory handles, so that
+        // the cache is still empty for the retry.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {
@@ -128,8 +129,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     })
 }
 
-/// Fails if the change would remove a path that another resource manages. That resource would only
-/// create the path again.
+/// Fails if the change would remove a path that another resource manages. The removal would be
+/// pointless, because that resource would create the path again.
 fn refuse_managed(
     path: &Path,
     name: &str,

@@ -216,8 +216,8 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Writes a temporary file and renames it over this entry. The entry must not be a directory at
-    /// the time of the rename. The callback `room` runs just before the rename, and can remove such
-    /// an obstacle.
+    /// the time of the rename. The callback `room` runs just before the rename, so it can remove a
+    /// directory that is in the way.
     ///
     /// The file inherits the extended attributes of the old file, unless the parameter `new` is
     /// true. The data is not synced to disk, because `fsync` takes several times as long as the
@@ -336,16 +336,16 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 
 /// Whether only root or the agent's user can write to a file with this owner and mode.
 ///
-/// The agent writes a file under a temporary name and then renames it. Ignoring the inotify event
-/// for that rename is safe only if this function returns true. If another user wrote to the
-/// temporary file, that event would be the agent's only chance to notice.
+/// The agent writes a file under a temporary name and then renames it. If this function returns
+/// true, the agent can ignore the inotify event for that rename. Otherwise, another user may have
+/// written to the temporary file, so the event must trigger a new check.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
 
-/// Fails if the file system reported success but changed nothing. Without this check, the resource
-/// would repeat the step forever.
+/// Fails if `same` is false, which means that the file system accepted a change but did not store
+/// it. Without this check, the resource would repeat the change forever.
 fn stuck(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());

@@ -245,7 +245,7 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // Find out whether the directory is a mount point, because those must not be
+                // Find out whether the directory is a mount point, because mount points must not be
                 // removed. A different device number reveals most mounts, but a bind mount needs an
                 // extra check. Skip that check if the source has this directory too (`wanted`),
                 // since the directory then stays anyway.

@@ -286,9 +286,8 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker's link cannot redirect the write. Unlike
-        // replacing a directory, this needs no `force`: it destroys no more than rewriting a file
-        // does.
+        // The link itself is replaced, so an attacker's link cannot redirect the write. This needs
+        // no `force`, because no more data is lost than when a file is rewritten.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -367,9 +366,9 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// Returns the owner and the mode that must be set. Set the owner first. A value that is already
-/// correct is returned as `None`, with one exception. `chown` clears the set-id bits, so a mode
-/// with set-id bits is set again after `chown`.
+/// Returns the owner and the mode that must be set. The caller must set the owner first. A value
+/// that is already correct is returned as `None`. However, if the owner changes, a mode with set-id
+/// bits is always returned, because `chown` clears those bits.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

@@ -181,8 +181,9 @@ fn enter(dir: BorrowedFd<'_>, name: &OsStr, stay: bool) -> nix::Result<OwnedFd> 
     }
 }
 
-/// Opens a directory without `openat2`. Fails with `EBUSY` if the directory is a mount point. This
-/// check needs `/proc`; without it, the function opens mount points too.
+/// Opens a directory without `openat2`. Fails with `EBUSY` if the directory is a mount point.
+/// Detecting a mount point needs `/proc`. If `/proc` is missing, a mount point is opened like any
+/// other directory.
 fn enter_same_mount(dir: BorrowedFd<'_>, name: &OsStr) -> nix::Result<OwnedFd> {
     let entered = openat(dir, name, passage() | OFlag::O_NOFOLLOW, Mode::empty())?;
     match mount_id(dir)? == mount_id(entered.as_fd())? {

@@ -66,8 +66,8 @@ impl Spared {
     }
 
     /// Deletes the stored list of protected files. The list protects files that may have been
-    /// collected from other hosts. Call this once the graph names all collected files, which makes
-    /// the list unnecessary.
+    /// collected from other hosts. Call this when all collected files are in the graph, because the
+    /// list is then no longer needed.
     pub(super) fn forget(&self) {
         if let Err(error) = std::fs::remove_file(&self.note)
             && error.kind() != ErrorKind::NotFound

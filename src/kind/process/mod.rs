@@ -63,8 +63,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group to run as, by name or number. By default, the group of the user.
     pub group: Option<String>,
-    /// Has no effect, and remains only for backward compatibility. Even if this field is false,
-    /// messages about a command never show the command's arguments.
+    /// Has no effect, and remains only for backward compatibility. Messages never show a command's
+    /// arguments, whatever the value of this field.
     pub terse: bool,
 }
 
@@ -259,8 +259,9 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// Dropping this field kills the process group. Once the child is reaped, the kernel may reuse
-    /// the group ID. So this field is declared before `child`, and is dropped first.
+    /// Dropping this field kills the process group. That must happen before the child is reaped,
+    /// because the kernel may then reuse the group ID. So this field is declared before `child`,
+    /// and is dropped first.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.
@@ -321,7 +322,8 @@ impl Running {
             if let Err(error) = self.child.wait().await {
                 tracing::debug!("cannot wait for a process to stop: {error}");
             }
-            // While the group has a process, the kernel cannot reuse the group ID.
+            // The group ID is still safe to use here: the kernel does not reuse it while the group
+            // has a process.
             while self.group.exists() {
                 sleep(GROUP_POLL).await;
             }

@@ -1,8 +1,9 @@
 //! The filters that expressions can use after `|`.
 //!
 //! An evaluation may do only a limited amount of work, called its budget. Before a filter reads or
-//! creates data, it subtracts the cost from the budget. A filter never nests lists more deeply than
-//! its input does. Each item in a result is a text, a number or an item of the input.
+//! creates data, it subtracts the cost from the budget. The result of a filter never has more
+//! levels of nested lists than its input. Each item in a result is a text, a number or an item of
+//! the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

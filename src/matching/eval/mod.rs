@@ -5,9 +5,9 @@
 //! and the evaluation fails if the budget is used up. The budget is sized to keep any evaluation
 //! within 64 MiB and 50 ms, whatever the input.
 //!
-//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps, or
-//! build them from variables. Otherwise a template could repeat `set x = [x, x]` and double the
-//! value each time.
+//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. They
+//! also cannot build a list or map from variables. Otherwise a template could repeat
+//! `set x = [x, x]` and double the value each time.
 
 mod filters;
 pub(crate) mod parse;

@@ -98,9 +98,9 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many exports keep their old version in the store for now. With `export: true`, this host
-    /// also applies the exported resource, and publishes the new version only when that run starts.
-    /// This ensures that the resource's predecessors have succeeded first.
+    /// How many exports keep their old version in the store for now. A resource with `export: true`
+    /// also runs on this host. Its new version is published only when the resource starts to run,
+    /// which is after its dependencies have succeeded.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -327,10 +327,10 @@ impl Writer<'_> {
 
     /// Whether the store already has an up-to-date record at `address`, so that no write is needed.
     ///
-    /// Each record carries the version number (generation) of the publication that wrote it. An
-    /// interrupted publication can leave a record with a higher number than this publication uses.
-    /// Such a record must be written again with the current number. If it kept the higher number,
-    /// other hosts would wait for the interrupted publication to finish.
+    /// Each record carries a version number (generation). A record whose number is higher than
+    /// `self.generation` is not up to date: it is left over from an interrupted attempt to publish.
+    /// Unless that record is rewritten, other hosts keep waiting for the rest of the higher
+    /// version.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -501,8 +501,9 @@ fn texts(value: &Value) -> usize {
 ///
 /// Other hosts must not apply the change while it is half finished. Each written record carries the
 /// new version number (generation) of the exports. A host that sees the new number waits until the
-/// change is complete. A deletion carries no number, so the first transaction must contain a write.
-/// If the change has only deletions, this function adds a write.
+/// change is complete. A deletion carries no number and would not make other hosts wait. So the
+/// first transaction must write a record. If the change has only deletions, this function adds such
+/// a write.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -23,7 +23,8 @@ use crate::spec::{Fields, HostSelector, Value};
 /// The lowest version of the record format. Publisher records and presence records always use it.
 ///
 /// An export record gets a higher version if it needs a newer feature, such as a list of
-/// recipients. An older agent then skips the whole record, instead of ignoring only that feature.
+/// recipients. An agent that lacks the feature then skips the record. Without the higher version,
+/// that agent would apply the export and ignore the list.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
@@ -486,8 +487,8 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
 /// The field name under which the ciphertext of all sealed fields is stored. The name cannot
 /// collide with a real field of any resource kind.
 pub const SEALED: &str = "(sealed)";
-/// The maximum number of hosts that can decrypt one export. Each must be named in `to`, which has
-/// the same limit.
+/// The maximum number of hosts that can decrypt one export. Each of these hosts must be in the
+/// export's list of recipients (`to`), and that list has the same limit.
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
