@@ -138,8 +138,8 @@ impl StateIdentity {
     /// Returns the cluster options of the last start. An older quorate did not store the options.
     /// In that case, this function reconstructs them:
     /// - For a member, it returns `--client-urls` and `--server-urls` with the stored URLs.
-    /// - For any other host, it returns `--seeds`. The caller passes the URLs of the last known
-    ///   voters for this purpose.
+    /// - For any other host, it returns `--seeds` with the URLs in the parameter `seeds`. The
+    ///   caller passes the URLs of the last known voters.
     pub fn last_options(&self, seeds: &[String]) -> Vec<String> {
         if !self.options.is_empty() {
             return self.options.clone();

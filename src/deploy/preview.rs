@@ -19,8 +19,8 @@ use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::Value;
 
-/// How far the preview advances its clock after computing the old graph, before it computes the new
-/// graph. This is long enough for every delay of a collect rule to expire.
+/// The simulated time that passes between computing a host's old graph and its new graph. This is
+/// long enough for every delay of a collect rule to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The maximum number of times that the preview advances its clock to skip a delay. Such delays
 /// come from the `wait` setting of collect rules.
@@ -44,7 +44,7 @@ pub struct Scene {
 pub struct Programs {
     /// The parsed graph file that the host runs before the deploy.
     pub before: Arc<Program>,
-    /// The new program.
+    /// The parsed graph file that the host runs after the deploy.
     pub after: Arc<Program>,
 }
 
@@ -83,7 +83,7 @@ pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     scene.hosts.iter().map(one).collect()
 }
 
-/// The graph that each host runs after the change, or the errors in the host's program.
+/// The graph that each host runs after the change, or the errors in the host's graph file.
 pub fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic>>> {
     let after = exports(scene, |one| &one.after);
     let one = |(host, programs): (&HostName, &Programs)| {
@@ -138,7 +138,8 @@ fn host_changes(
     Ok(differences(&old, &new, &removed))
 }
 
-/// Returns the graph for these exports, once no collect rule is waiting any more.
+/// Returns the host's graph for these exports. If a collect rule delays a change (`wait`), the
+/// function advances the simulated clock until the delay is over.
 fn settled(
     planner: &mut Planner,
     scene: &Scene,

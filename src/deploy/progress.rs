@@ -178,9 +178,9 @@ impl HostState {
 
 /// Returns the states of all hosts.
 ///
-/// Finished hosts should all have received the same exports. If they have not, an export is still
-/// on its way and may change a graph. In that case, every finished host is reported as
-/// [`HostState::Busy`].
+/// All hosts that have finished their deploy should see the same exports. A difference means that
+/// an export has not reached every host yet, and may still change a graph. In that case, all these
+/// hosts are reported as [`HostState::Busy`].
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,

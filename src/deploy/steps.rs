@@ -12,7 +12,8 @@ use crate::ident::HostName;
 pub enum Step {
     /// After the step, this many hosts have the deploy.
     Count(usize),
-    /// This percentage of the online hosts, rounded up.
+    /// After the step, this percentage of the online hosts has the deploy. The number of hosts is
+    /// rounded up.
     Percent(usize),
     /// All hosts, including hosts that are offline or join later.
     All,

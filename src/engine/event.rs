@@ -57,9 +57,9 @@ pub enum Event {
     },
     /// The watch reported an event for the resource of this vertex.
     Touched(VertexId),
-    /// Another program has truncated the resource's object, such as a file, or is writing to it.
-    /// The engine runs the resource, but does not wait for that run before it reports convergence.
-    /// The run delays convergence only if it makes a change or ends in a new error.
+    /// Another program is writing to the file that the resource manages, or has truncated that
+    /// file. The engine runs the resource, but does not wait for that run before it reports
+    /// convergence. The run delays convergence only if it makes a change or ends in a new error.
     Written(VertexId),
     /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
     Finished {

@@ -1,5 +1,5 @@
-//! Retries of failed runs. The retry count is reset when something else triggers the vertex, such
-//! as a watch event.
+//! Retries of failed runs. A trigger other than a retry, such as a watch event, resets the retry
+//! count of the vertex.
 
 use std::time::Duration;
 

@@ -54,9 +54,10 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The event that triggered this run was exempt from the rate limit, because it seemed
-            // to be caused by the previous run. But this run had work to do or failed, so the event
-            // must have come from outside. Count the event against the rate limit now.
+            // A watch event triggered this run. The engine assumed that the previous run had caused
+            // the event, and exempted the event from the rate limit. But this run had work to do or
+            // failed, so the event must have come from outside. Count the event against the rate
+            // limit now.
             bucket.take_in_advance(now);
         }
         match end.result {

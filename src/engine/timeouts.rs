@@ -43,7 +43,7 @@ impl Engine {
             && come(due)
         {
             let next = due.after(every);
-            // Skip polls that were missed.
+            // If the next poll is overdue too, do not catch up. Schedule it one interval from now.
             slot.poll = Some(if come(next) { now.after(every) } else { next });
             slot.start_routine_check(now);
         }

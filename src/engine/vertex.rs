@@ -62,9 +62,9 @@ pub(super) struct VertexState {
     /// run.
     pub(super) covered_reasons: u64,
     /// The refreshes that this vertex has received and not yet carried out successfully. The key is
-    /// the resource that sent the refresh. The value records when the refresh arrived, as a reading
-    /// of the counter in the field `reasons`. A run handles only the refreshes that arrived before
-    /// it started.
+    /// the resource that sent the refresh. The value is the count in the field `reasons` at the
+    /// time when the refresh arrived. A run handles only the refreshes that arrived before it
+    /// started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -78,7 +78,7 @@ pub(super) struct VertexState {
     /// Such an event is called an echo, and is exempt from the rate limit. The flag stays false for
     /// a polled resource. It also stays false if an echo triggered the last run.
     pub(super) expects_echo: bool,
-    /// Set if the upcoming run is due to a presumed echo: a watch event that the previous run
+    /// Set if the next run was triggered by an echo: a watch event that the previous run probably
     /// caused.
     pub(super) next_from_echo: bool,
     /// When the next poll is due, or `None` if no poll is scheduled.

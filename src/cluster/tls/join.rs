@@ -106,7 +106,8 @@ impl Request {
     }
 }
 
-/// Returns `named` if it is set, or else the default join port for this client port.
+/// Returns the join port. `named` is the value of `--join-port`, if given. The default is the
+/// client port plus 2.
 pub fn port(client: u16, named: Option<u16>) -> Option<u16> {
     named.or_else(|| client.checked_add(OFFSET))
 }

@@ -1,5 +1,6 @@
-//! Decides from an agent's flags where its certificates come from. An operator who provides
-//! certificate files must provide all of them, and cannot also use the cluster's own CA.
+//! Decides from an agent's flags where its certificates come from. They come either from the
+//! operator's files or from the cluster's own CA, never from both. The operator's set of files must
+//! be complete.
 
 use std::path::PathBuf;
 use std::time::Duration;

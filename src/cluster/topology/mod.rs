@@ -186,7 +186,8 @@ impl Topology {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }
 
-    /// Whether the member's host has asked for the removal because it cannot use its etcd data.
+    /// Whether this member's host has asked the cluster to remove the member because its etcd data
+    /// is lost or unusable.
     pub fn has_discarded(&self, member: u64) -> bool {
         let mut requests = self.records.leaves.values().map(|wish| &wish.record);
         requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)

@@ -259,9 +259,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll also counts as an event, and the rate limit may still be delaying its run.
-            // That run will come later, so the event is not lost. `is_routine_check` covers this
-            // case.
+            // Polls count as events too. The rate limit may still be delaying the run for a poll,
+            // but that poll is not lost. `is_routine_check` is true in this case.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

@@ -49,9 +49,10 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket for the rate limit. It stores its tokens as the time needed to earn them. For
-/// example, at one token per second, two tokens are stored as 2 seconds. The field `level` holds
-/// this time in nanoseconds, and is negative after tokens were taken in advance.
+/// A token bucket for the rate limit. Instead of counting tokens, it stores the time that refilling
+/// them would take. For example, at one token per second, two tokens are stored as 2 seconds. The
+/// field `level` holds this time in nanoseconds, and is negative after tokens were taken in
+/// advance.
 struct Tokens {
     limit: Limit,
     level: i128,

@@ -1,6 +1,7 @@
 //! Resolves conflicts between two collected resources, or between a collected resource and a
-//! resource of the local graph file. Two hosts may export the same resource with different fields.
-//! Unless the collect rule chooses a winner, this host then keeps what it applied before.
+//! resource of the local graph file. For example, two hosts may export the same resource with
+//! different fields. The collect rule can choose a winner. If it does not, this host keeps the
+//! version that it applied before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! The input and the output of a collect rule: an export, and the candidate resource that the rule
-//! makes from it. Conditions, names and paths appear in logs and error messages. To keep secrets
-//! out of the logs, a rule cannot use sealed (encrypted) fields in these places.
+//! makes from it. A rule cannot use sealed (encrypted) fields in conditions, names or paths,
+//! because all three appear in logs and error messages.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

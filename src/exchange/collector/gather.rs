@@ -84,8 +84,8 @@ fn one(
 }
 
 /// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. For
-/// a dangerous kind such as `exec`, the list must contain `power`. If an exporting host is not
-/// authenticated, the list must then contain `unauthenticated` too. Rules without `gather` need the
+/// a dangerous kind such as `exec`, the list must contain `power`. Such a kind also needs
+/// `unauthenticated` if any exporting host is not authenticated. Rules without `gather` need the
 /// same entries.
 fn consents(
     context: &Context<'_>,
@@ -167,8 +167,8 @@ fn cause<'a>(
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Blame an export only if the template failed on an undefined value. Even then, no export is to
-    // blame if the value starts with `me.`, because such values describe this host.
+    // Blame an export only if the template failed on an undefined value. Variables that start with
+    // `me.` are an exception: they describe this host, not an export.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

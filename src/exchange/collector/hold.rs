@@ -36,8 +36,8 @@ struct Hold {
     /// For a rule with `wait`: the exports that the rule keeps using while it delays a change.
     ///
     /// `None` means that the rule applies changes immediately. This is the case until all exports
-    /// have been read. The field is also reset when the configuration changes, such as the graph
-    /// file.
+    /// have been read. The field is also reset to `None` when the graph file or other configuration
+    /// changes.
     settled: Option<Settled>,
 }
 
@@ -284,8 +284,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 /// Whether this resource comes only from hosts whose exports must be ignored. That applies to a
 /// decommissioned host, and to a host whose export is denied by the export policy.
 ///
-/// The policy is not checked if the rule renames or gathers exports. The check needs the name of
-/// the export, and with such a rule, the resource may have a different name.
+/// The policy check needs the export's name, but only the resource's name is known here. The two
+/// names can differ if the rule renames or gathers exports, so the check is skipped for such rules.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();

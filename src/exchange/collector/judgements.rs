@@ -137,9 +137,9 @@ impl<'a> Sorted<'a> {
                 // - `sealed_for_others`, if the export is encrypted for other hosts.
                 // - `held` in all other cases.
                 //
-                // The code XC14 (for example, the policy denies the export) always goes into
-                // `held`. `hold::freeze` must see this code, and reads only that list. Otherwise a
-                // rule with `gone: freeze` would keep managing the denied resource.
+                // An excluded export (XC14), such as one that the policy denies, always goes into
+                // `held`. The function `hold::freeze` reads only that list. If it missed the
+                // export, a rule with `gone: freeze` would keep managing the resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

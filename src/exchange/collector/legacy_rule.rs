@@ -89,8 +89,8 @@ pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candida
     make(rule, one).map_err(|(code, text)| held(address.id(), &address.from, code, &text, ""))
 }
 
-/// Builds the error for an export that only a rule with an `allow` entry may collect. A legacy rule
-/// (in mgmt's format) cannot have such an entry, so it always rejects the export.
+/// Builds the error for an export that needs an entry in the rule's `allow` list. Legacy rules (in
+/// mgmt's format) have no such list, so they always reject the export.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
     let text =

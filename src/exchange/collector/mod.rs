@@ -133,8 +133,9 @@ pub struct Collector {
 
 impl Collector {
     /// Creates a collector. The parameter `pending_removals` is the list that the agent saved
-    /// before it restarted. Each entry undoes a collected resource, such as a file with
-    /// `state: absent`. The collector applies an entry once the matching export is withdrawn.
+    /// before it restarted. Each entry undoes a collected resource. For a file, the entry is the
+    /// same file with `state: absent`. The collector applies an entry once the matching export is
+    /// withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }

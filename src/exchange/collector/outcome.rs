@@ -32,7 +32,7 @@ pub enum ReasonCode {
     Xc09,
     /// The rule is not valid.
     Xc10,
-    /// Another rule overrides this rule.
+    /// Legacy rules for the same kind differ in `pattern`. Only the last pattern is used.
     Xc11,
     /// This agent does not know the kind or the record version.
     Xc12,

@@ -105,8 +105,8 @@ impl CompiledRule {
                 Err((ReasonCode::Xc04, text))
             }
             // The rule sets the path, so the rule's author is responsible for where it points. The
-            // export may then set a mode, owner or group even on the rule's target directory. For
-            // other rules, `rights` forbids that.
+            // export may then set a mode, owner or group even on the rule's target directory. If
+            // the rule does not set the path, the function `rights` rejects such an export.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
@@ -304,8 +304,8 @@ fn make(
     }
     let mut fields = one.fields()?.clone();
     let dropped = keep(&said.take, &mut fields);
-    // The map `given` holds the fields whose values the exporting host can influence. These fields
-    // are later checked for risky values, which the rule must permit in its `allow` list. A literal
+    // The map `given` holds the fields whose values the exporting host can influence. A later check
+    // rejects risky values in these fields, unless the rule's `allow` list permits them. A literal
     // value that the rule sets itself is trusted.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {

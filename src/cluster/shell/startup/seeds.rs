@@ -86,8 +86,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     // seed that resolves to 127.0.1.1 may be this host.
     //
     // Other loopback addresses get no special treatment. Suppose that a wrong line in `/etc/hosts`
-    // maps the only seed to 127.0.0.1. If this host took that seed for itself, it would drop the
-    // seed and create a second cluster.
+    // maps the only seed to 127.0.0.1. If this host mistook that seed for its own address, it would
+    // drop the seed and create a second cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

@@ -71,7 +71,7 @@ struct Taken {
     /// The open lock file. The kernel releases the lock when the process ends, no matter how it
     /// ends.
     lock: File,
-    /// The earlier content of the lock file; `None` if there was none.
+    /// The content of the lock file before this agent locked it; `None` if there was no such file.
     before: Option<Vec<u8>>,
     /// The directories that were created, innermost first.
     made: Vec<PathBuf>,
@@ -275,9 +275,9 @@ impl StateFolder {
         let archive = self.path().join("archive");
         fs::create_dir_all(&archive)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Only a few archives are kept. Archives from failed attempts to join are removed first,
-        // because the others are more useful. After that, the oldest are removed. The timestamp
-        // makes the names sort by age.
+        // Only a few archives are kept. Archives of failed joins are the least useful, so they are
+        // removed first. After that, the oldest archives are removed. The timestamp makes the names
+        // sort by age.
         let name = format!("{:012}.{:09}-{reason}", now.as_secs(), now.subsec_nanos());
         fs::rename(&data, archive.join(name))?;
         let all: Vec<PathBuf> =

@@ -95,8 +95,8 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
     prove(&material, &key, &tls.host)?;
     tls.set_key(key);
     tls.take(material);
-    // `tls.take` has used the CA's key to issue a certificate for etcd's `root` user. Reconnect,
-    // since a connection keeps the certificate that it was opened with.
+    // The call to `tls.take` above has issued a certificate for etcd's `root` user. Reconnect to
+    // use it, because open connections keep using the old certificate.
     agent.rpc.renew();
     agent.endpoints.reconnect();
     tls.save().map_err(|why| why.to_string())

@@ -158,7 +158,8 @@ pub(super) fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> 
     }
 }
 
-/// Returns absolute paths, since etcd runs in another working directory.
+/// Makes the paths in `files` absolute, because etcd and the agent have different working
+/// directories.
 pub(super) fn absolute(files: &Files) -> Files {
     let path = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
     Files { cert: path(&files.cert), key: path(&files.key), authority: path(&files.authority) }

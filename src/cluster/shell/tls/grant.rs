@@ -55,8 +55,8 @@ impl Asker {
             // A deployer has a client certificate, which would fail the server name check below.
             // Instead, require that the deployer's name is the only name in the certificate.
             //
-            // It must be the only name, because older quorate versions allowed a host to add a
-            // deployer's name to the host's own certificate. Such a certificate must not pass here.
+            // Older quorate versions let a host request a deployer's name as an extra name in its
+            // certificate. Requiring a single name keeps such a host from posing as the deployer.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }

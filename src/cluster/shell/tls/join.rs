@@ -12,8 +12,8 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// A phrase for error messages, as in "URL uses a different CA than the join token". It names the
-/// token because a joining host trusts only the CA that the token specifies.
+/// How error messages refer to the CA that a joining host trusts. The join token specifies that CA,
+/// so a message reads "URL uses a different CA than the join token".
 const TRUSTED: &str = "the join token";
 /// The pause before this host asks all seeds again.
 const AGAIN: Duration = Duration::from_millis(250);

@@ -80,7 +80,8 @@ pub(super) struct Credentials {
     next: Mutex<Option<Secret>>,
     /// The data for a certificate request to the CA.
     asking: Option<Asking>,
-    /// This host is a member or about to become one, so it needs a member certificate.
+    /// Whether this host needs a member certificate: it is an etcd member, or is about to become
+    /// one.
     member: AtomicBool,
     /// The lifetime, in seconds, of the certificates that this host issues.
     lifetime: u64,
@@ -247,9 +248,9 @@ impl Credentials {
     }
 
     /// Checks whether a configuration error, such as a wrong CA, keeps this host from reaching its
-    /// seeds. The check passes if at least one seed answers an etcd request. If none does, each
-    /// seed is probed with a TLS handshake, and any such error is returned. A seed that is merely
-    /// unreachable is not an error.
+    /// seeds. The check passes if at least one seed answers an etcd request. Otherwise, the
+    /// function tries a TLS handshake with each seed, and returns the first configuration error
+    /// that it finds. A seed that is merely unreachable is not an error.
     pub(super) async fn examine(
         &self,
         addresses: &Addresses,
@@ -264,7 +265,7 @@ impl Credentials {
         }
     }
 
-    /// Returns why a seed does not accept this host, if a handshake shows the reason.
+    /// Tries a TLS handshake with each seed, and returns the first configuration error found.
     async fn verdict(&self, addresses: &Addresses) -> Option<TlsError> {
         let material = self.material();
         let shown = probe::Shown {

@@ -48,8 +48,8 @@ pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
     timeout(HANDSHAKE, there).await.ok()?.ok()?;
     let fault = match (seed.tls, shown.material) {
         (true, Some(material)) => with_tls(seed, config::client(material).ok()?, shown).await,
-        // The seed's URL does not specify TLS. Try a handshake anyway: any certificate error proves
-        // that the seed uses TLS.
+        // The seed's URL starts with `http://`, but the seed may expect TLS. To find out, try a
+        // handshake that trusts no CA. A certificate error then proves that the seed uses TLS.
         (false, _) => {
             let nobody = check_nobody()?;
             match timeout(HANDSHAKE, handshake(seed, nobody)).await.ok()? {

@@ -140,8 +140,8 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Closes the local etcd's peer port to non-members, as soon as that is safe. From etcd's next
-/// start, a peer must then present a member certificate.
+/// Makes the local etcd require a member certificate from its peers, as soon as that is safe. The
+/// setting takes effect when etcd next starts.
 ///
 /// Older quorate versions never request a member certificate, and would be locked out. Those
 /// versions also do not write their public key to the store. So this function first waits until the
@@ -161,8 +161,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
             // Before requiring member certificates from peers, make sure that no host runs an older
-            // quorate, which never requests one. Such a host has no public key in its record. Check
-            // all hosts, because any of them may become a member later.
+            // quorate. Older versions never request a member certificate. They can be recognized by
+            // the missing public key in their host record. Check all hosts, because any of them may
+            // become a member later.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

@@ -237,8 +237,8 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
         // Resume an unfinished replacement, as long as some member can supply the new CA's key. The
-        // key may have been lost with the host that created it. In that case, start over with
-        // another CA in the next arm.
+        // key may have been lost with the host that created it. In that case, the next match arm
+        // starts over with another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {

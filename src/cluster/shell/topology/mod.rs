@@ -111,8 +111,8 @@ pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notif
     let mut failed = false;
     loop {
         // If the last watch failed, the store may be rejecting this host. So test the store with a
-        // read before watching again. A rejected read fails immediately, whereas a rejected watch
-        // would keep sending requests.
+        // read before watching again. If the store rejects a read, the call fails immediately. A
+        // watch would instead keep retrying.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {

@@ -1,9 +1,9 @@
 //! Keeps this host's view of the cluster up to date.
 //!
 //! Hosts that are members probe the cluster once a second. Other hosts probe it after a change or
-//! on request. A new host delays its first probe, unless a request arrives. The delay protects a
-//! forming cluster: many hosts may start together, and each probe costs a handshake with every
-//! member.
+//! on request. A new host delays its first probe, unless a request arrives. The delay reduces the
+//! load on a new cluster: many hosts may start together, and each probe needs a handshake with
+//! every member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,8 +93,9 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             }
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
-                // Notify the state machine again after every probe, because it ignores
-                // notifications while it spawns etcd.
+                // Report that this host is no longer a member. Repeat this after every probe,
+                // because the membership state machine ignores the report while it is starting
+                // etcd.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {

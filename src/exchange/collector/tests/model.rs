@@ -67,7 +67,7 @@ fn model(
     };
     let full = format!("{pattern}{}", base.map_or_else(|| b(p), str::to_owned));
     let rest = &full[pattern.len()..];
-    // Reject `.`, because a file must not replace the `pattern` directory.
+    // Reject the name `.`, because the file would then replace the `pattern` directory.
     (rest != "." && !rest.split('/').any(|part| part == "..")).then_some(full)
 }
 
