@@ -18,7 +18,8 @@ fn main() {
     divan::main();
 }
 
-/// A graph with `n` files of a hundred bytes. `before` returns the predecessors of each file.
+/// The text of a graph with `n` files of 100 bytes each. The callback `before` maps the index of a
+/// file to the indexes of the files that must run before it.
 fn text(n: usize, before: impl Fn(usize) -> Vec<usize>) -> String {
     let mut text = "graph: bench\nresources:\n  file:\n".to_owned();
     let write = "writing to a string cannot fail";
@@ -102,7 +103,8 @@ fn sort_with_four_edges_each(bencher: Bencher<'_, '_>, n: usize) {
     bencher.bench(|| graph::ranks(n, edges.iter().copied()));
 }
 
-/// A graph of directories at these paths, without its edges.
+/// Builds a graph of `n` directories, without edges. The callback `path` returns the path for each
+/// index.
 fn directories(n: usize, path: impl Fn(usize) -> String) -> Graph {
     let mut text = "graph: bench\nresources:\n  file:\n".to_owned();
     for at in 0..n {

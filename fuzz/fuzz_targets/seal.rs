@@ -32,7 +32,8 @@ fuzz_target!(|input: (&str, &[u8], u16, u8, &str, &[u8])| {
     for text in [text, key.as_str()] {
         if let Some(key) = PublicKey::parse(text) {
             assert_eq!(key.to_string(), text);
-            // Ignore the result: a key that parses may still be invalid for encryption.
+            // Ignore the result of `seal` below. It may fail, because not every key that parses can
+            // be used for encryption.
             let one = BTreeMap::from([("lb1".to_owned(), key)]);
             let _ = sealer.seal(context.as_bytes(), plain, &one);
         }

@@ -31,8 +31,8 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // This success is for an older version of the graph file, to which the agent has gone
-            // back. The newest version is still invalid, so do not clear its error.
+            // The agent has rejected the newest graph file and reverted to the previous version.
+            // Only that previous version has compiled here, so keep the error of the newest file.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -134,8 +134,9 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // A host can collect its own exports. Its graph is then complete only if those exports have
-        // arrived. `publish_own` has just set which exports to expect, so check again.
+        // A host can collect its own exports. The graph of such a host is complete only after those
+        // exports have been read back from the store. `publish_own` has just set which exports to
+        // expect, so check the completeness again.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -308,8 +309,8 @@ impl Agent {
         self.exchange.follow(self.graph_file.program());
     }
 
-    /// Records which resources this host has collected. The records are kept in memory, and partly
-    /// in the state directory.
+    /// Updates the agent's records of which resources this host has collected. Also logs each
+    /// message in `messages` that is new.
     async fn note_collected(
         &mut self,
         view: &ExportsView,

@@ -66,8 +66,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Reports whether all resources have run. A new deploy could break the network. So a
-    /// background task waits for this report, and then tests the connection to the store.
+    /// Reports to the task that follows deploys whether all resources have run. The task waits for
+    /// this report, and then checks that a new deploy has not broken the connection to the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
@@ -150,9 +150,9 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // Just after a restart, the agent does not know yet which deploy to run. Until it knows,
-        // leave the convergence status from before the restart in the store. The exception is a
-        // rejected deploy, which has to be reported.
+        // Just after a restart, the agent does not know yet which deploy to run. Until the agent
+        // knows, it does not overwrite the status that it stored before the restart. But if the
+        // agent has rejected a deploy, it must report the rejection now.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;

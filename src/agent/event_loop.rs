@@ -121,7 +121,8 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
-            // These events only affect convergence, which is checked after each event.
+            // These events need no handler. They only affect whether the agent has converged, and
+            // the loop checks for convergence after every event.
             LoopEvent::Exchange(ExchangeEvent::Published)
             | LoopEvent::Cluster
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
@@ -218,9 +219,10 @@ impl Agent {
         }
     }
 
-    /// Publishes the delayed exports that are now ready. A resource with `export: true` also runs
-    /// on this host, and may be published only after its dependencies have succeeded. A resource
-    /// starts only after that success, so the agent publishes the export when the resource starts.
+    /// Publishes the delayed exports whose resources have just started to run.
+    ///
+    /// A resource with `export: true` is both exported and run on this host. Its export must wait
+    /// until its dependencies have succeeded. The start of its run shows that they have succeeded.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

@@ -43,9 +43,9 @@ pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long an idle thread of Tokio's blocking pool lives. A converged agent should sleep without
-/// interruption, but an idle thread has to wake up in order to exit. With a short time, all these
-/// threads are gone right after the agent converges.
+/// How long an idle thread of Tokio's blocking pool waits for work before it exits. Each exit wakes
+/// the process, but a converged agent should sleep without interruption. So the time is short, and
+/// all idle threads exit right after the agent has converged.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -90,7 +90,7 @@ pub(super) async fn run(settings: Settings) -> End {
     }
 }
 
-/// Reads the first graph. The error lists all mistakes in it.
+/// Reads the graph that the agent starts with. The error lists all mistakes in the graph.
 ///
 /// Call this on the thread that starts the agent. The agent can then reuse the memory freed by the
 /// parser. For a graph of ten thousand files, parsing on another thread would cost 34 MiB more.
@@ -284,8 +284,8 @@ impl RunningAgent {
             self
         });
         self = relay.await;
-        // Variables are dropped in reverse order, so the socket is removed before its temporary
-        // directory.
+        // Variables are dropped in reverse order. So `temporary` comes first here: the temporary
+        // state directory must be removed after the socket that it contains.
         let RunningAgent { temporary, agent, membership, .. } = self;
         let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
             agent;
@@ -423,8 +423,8 @@ async fn membership(
 }
 
 /// Replaces the error "the state directory belongs to another host" with "the machine was renamed".
-/// If the user chose the host name, the error is kept, because that name does not come from the
-/// machine.
+/// Keeps the original error if the user chose the host name, because renaming the machine cannot
+/// change a chosen name.
 fn explain_new_name(
     settings: &Settings,
     refusal: crate::cluster::StartError,

@@ -75,9 +75,9 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
         return None;
     }
-    // The subcommand `yaml` is missing before the file name. But the name can occur twice, for
-    // example also as the value of `--collect`. So try inserting `yaml` before each occurrence,
-    // until the command line parses.
+    // The subcommand `yaml` is missing before the file name. But the same file name can occur twice
+    // in the command line, for example once as the value of `--collect`. So try inserting `yaml`
+    // before each occurrence, until the command line parses.
     let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();

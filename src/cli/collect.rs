@@ -142,7 +142,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
     super::exit_after(std::io::stdout().write_all(text.as_bytes()))
 }
 
-/// Tells the agent to use the exports that the store has now, either for all rules or for one rule.
+/// Runs `collect accept`. Asks the agent to trust the current store, or to let one collect rule
+/// drop the exports that have disappeared.
 fn accept(args: &AcceptArgs) -> ExitCode {
     let result = args.which.folder().and_then(|folder| {
         let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);

@@ -43,9 +43,10 @@ pub(super) struct Follower {
 
 #[derive(Default)]
 struct FollowerState {
-    /// The deploys in the store, once they have been read.
+    /// The list of deploys in the store. `None` until this task has read the list.
     known: Option<Deploys>,
-    /// Whether an operator has allowed the agent to use a store that lacks the running deploy.
+    /// True if an operator has run `quorate collect accept --store`. The agent then trusts the
+    /// store, even if the store does not contain the deploy that this host runs.
     accepts: bool,
     running: Option<RunningDeploy>,
     /// The hashes of the running deploy's input files.
@@ -222,10 +223,11 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // Switching back can fail, because the previous deploy may no longer compile. In that case,
-        // the agent keeps running the new deploy. If the store later answers again, the new deploy
-        // works after all. So start a second trial without a time limit, which saves the new deploy
-        // once the store answers. If switching back succeeds, `graph_changed` cancels this trial.
+        // Switching back can fail, because the previous deploy may no longer compile. The agent
+        // then keeps running the new deploy. If the store later becomes reachable, the new deploy
+        // has not cut off the host after all and should be saved. So start a second trial, which
+        // waits for the store without a time limit. If switching back succeeds, `graph_changed`
+        // cancels the second trial.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

@@ -100,7 +100,7 @@ pub(super) struct DeployFollower {
     pub(super) rejected: Option<RejectedDeploy>,
     /// The ID of the newest rolled-back deploy. It is set once the agent has handled the rollback.
     pub(super) rolled_back: Option<u64>,
-    /// The deploy that was tried last.
+    /// The last deploy that the agent tried to apply.
     tried: Option<Tried>,
 }
 
@@ -115,8 +115,8 @@ impl DeployFollower {
         if settings.input != Input::Empty || settings.cluster.is_none() {
             return None;
         }
-        // With room for one event, the task can fetch the next deploy while the agent compiles the
-        // previous one.
+        // The channel buffers one event. This lets the background task fetch the next deploy while
+        // the agent is still compiling the previous deploy.
         let (sender, events) = mpsc::channel(1);
         let (in_force, running) = watch::channel(InForce::Nothing);
         let reader = Reader {
@@ -149,7 +149,8 @@ impl DeployFollower {
         })
     }
 
-    /// Waits for the next event. Dropping the future loses nothing.
+    /// Waits for the next event. This method is cancel-safe: no event is lost if the future is
+    /// dropped.
     pub(super) async fn next(&mut self) -> DeployEvent {
         tokio::select! {
             Some(event) = self.events.recv() => {

@@ -34,8 +34,9 @@ const VERSION: u32 = 1;
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     folder: PathBuf,
-    /// Allows one write at a time. The lock is needed because a thread keeps writing even after its
-    /// deploy was cancelled.
+    /// Allows only one write at a time. Each write runs on a blocking thread, which keeps running
+    /// even if the loading of its deploy is cancelled. Without this lock, that write could overlap
+    /// with a write for the next deploy.
     writing: Arc<Mutex<()>>,
 }
 

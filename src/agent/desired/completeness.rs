@@ -51,9 +51,8 @@ impl Completeness {
 
     /// Whether this host has read all exports that its current rules could match.
     ///
-    /// While another host updates its exports, some of them are briefly missing from `view`. The
-    /// result stays true during such an update, if an earlier call found all exports for these
-    /// rules.
+    /// While another host updates its exports, some of them are briefly missing from `view`. This
+    /// method ignores such a gap if an earlier call has already found all exports for these rules.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -32,8 +32,8 @@ use crate::store::{Change, LeaseId, Store};
 const QUEUE: usize = 16;
 
 /// How long to wait for the remaining exports of a host that went offline while it was publishing.
-/// The host may have written them, and the watches may not have delivered them yet. After this
-/// time, the follower uses the exports that it has.
+/// Those exports may already be in the store, with their watch events still on the way. After this
+/// time, the follower uses the exports that it has received.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the store holds about this host. The publisher task reads this to decide what to write.
@@ -84,11 +84,13 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// A copy of `Follower::known`, taken when the read of this prefix began. If the read returns
-    /// an older version than this, the store may have been replaced.
+    /// A copy of `Follower::known` (the last known store version), taken when the read of this
+    /// prefix began. If the read returns an older version than the copy, the store may have been
+    /// replaced.
     ///
-    /// The copy is needed because reads run in parallel. A faster read could advance
-    /// `Follower::known`, and this read would then look too old.
+    /// The copy is needed because several prefixes are read in parallel. The read of another prefix
+    /// could finish first and advance `Follower::known`. Compared with that newer version, the
+    /// result for this prefix would wrongly look outdated.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
@@ -133,7 +135,7 @@ pub(super) struct Follower {
     /// True once the follower has finished its first read of everything that the collect rules
     /// need.
     started: bool,
-    /// The store's identity and revision at the last time when the follower was in sync with it.
+    /// The identity and revision that the store had when the follower was last in sync with it.
     known: Option<StoreVersion>,
     /// Why the store is not trusted now.
     doubt: Option<String>,
@@ -314,9 +316,9 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // This event may show that the connection to the store was lost or is back. The publisher
-        // must learn of that, even if the event contains no record of this host. So save the old
-        // connection state for a comparison after the `match`.
+        // Remember whether the store was reachable before this event, to detect a change after the
+        // `match`. The publisher must be notified whenever the connection is lost or restored, even
+        // if the event contains no record of this host.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -404,8 +406,9 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Use the incomplete exports of this offline host only if the view's prefixes have all
-            // been read. Until then, the missing exports may be in the store and just not read yet.
+            // Accept the offline host's incomplete exports only if the follower has finished
+            // reading the store. Otherwise, the missing exports might be under a key prefix that is
+            // still being read.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);
             }

@@ -33,8 +33,8 @@ pub(in crate::agent) struct Exchange {
     noop: bool,
     /// How many exports this host wants to publish.
     pub(in crate::agent) wanted: usize,
-    /// The resources that have not started to run, and whose export is delayed until they do. Each
-    /// maps to the index of its export in `tasks.publish`.
+    /// The delayed exports, each waiting for its local resource to start running. Maps the ID of
+    /// the resource to the index of its export in `tasks.publish`.
     awaited: HashMap<ResourceId, usize>,
 }
 
@@ -99,7 +99,8 @@ impl Exchange {
         self.site.complete || !depends_on_labels(program)
     }
 
-    /// The exports of all hosts, or an empty view while the policy has not been read.
+    /// Returns the exports of all hosts. Until the agent has read the export policy, returns an
+    /// empty view instead.
     pub(in crate::agent) fn known_exports(&mut self) -> ExportsView {
         let view = self.tasks.exports.borrow_and_update();
         match self.site.complete {
@@ -227,8 +228,8 @@ impl Exchange {
     ///
     /// A host that collects its own exports must also have read them back from the store.
     ///
-    /// Also true if publishing has failed with an error that a retry cannot fix. The agent logs
-    /// that error and does not wait.
+    /// The method also returns true if publishing has failed with an error that a retry cannot fix.
+    /// The agent logs such an error and stops waiting for the exports to be published.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

@@ -115,8 +115,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many delayed exports still have an earlier version in the store. A resource with
-    /// `export: true` also runs on this host, and its export is delayed until that run starts.
+    /// How many delayed exports still have an earlier version in the store. An export with
+    /// `export: true` is delayed until its resource starts to run on this host.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
@@ -127,9 +127,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// Counts the exports that are published or deliberately delayed. A resource with
-    /// `export: true` also runs on this host, and its export is delayed until that run starts. The
-    /// parameter `awaited` is the number of delayed exports.
+    /// Counts the exports that are published or deliberately delayed. An export with `export: true`
+    /// is delayed until its resource starts to run on this host. The parameter `awaited` is the
+    /// number of delayed exports.
     ///
     /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {
@@ -149,12 +149,13 @@ pub struct FollowerSettings {
 /// The tasks that publish and follow exports. They stop when this value is dropped.
 #[derive(Debug)]
 pub struct ExchangeTasks {
-    /// The exports to publish. `None` until the first graph is known. An empty list would instead
-    /// withdraw all exports of this host.
+    /// The exports to publish. Until the agent has its first graph, the value is `None`. It must
+    /// not be an empty list during that time, because an empty list withdraws all exports of this
+    /// host.
     pub publish: watch::Sender<Option<Vec<WantedExport>>>,
     /// Settings of the follower.
     pub follower: FollowerSettings,
-    /// The exports of all hosts. The receiver is notified only of real changes.
+    /// The exports of all hosts. The receiver is notified only when the view has changed.
     pub exports: watch::Receiver<ExportsView>,
     /// The record that shows other hosts whether this host has converged. `None` until the agent
     /// sends the first record.

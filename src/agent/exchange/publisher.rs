@@ -42,8 +42,8 @@ const REFRESH: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_secs(1);
 /// The usual minimum time between two writes of this host's convergence status to the store.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// If a new deploy or a changed export makes the host busy for less than this time, the store keeps
-/// showing the host as converged.
+/// How long to wait before writing that the host is busy with a new deploy or a changed export. If
+/// the host converges again within this time, the store never shows it as busy.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a call to the store. A write that times out may still succeed. In that case,
 /// the follower (the task that watches the store) reports the write to the publisher.
@@ -83,8 +83,9 @@ struct PublisherState {
     /// of the chunks that are in the store. `None` while the indexes are unknown.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
-    /// True if the store is known to hold exactly the wanted exports. A change on either side
-    /// resets the flag, so that the next step compares them again.
+    /// True if the store is known to hold exactly the wanted exports. The flag is reset when the
+    /// stored exports or the wanted exports change. The next call of `step` then compares them
+    /// again.
     clean: bool,
     /// The last convergence record that this host wrote, with its lease and the time of the write.
     last_convergence: Option<(LeaseId, ConvergenceRecord, Instant)>,
@@ -92,8 +93,8 @@ struct PublisherState {
     convergence_written: i64,
     /// The deploy that this host was running when it last reported convergence.
     converged_deploy: Option<u64>,
-    /// The last time at which the publisher wrote exports, or could not write them because the
-    /// encryption keys were not known yet.
+    /// When the publisher last wrote exports. Also set when the publisher has to postpone a write
+    /// because it does not know the encryption keys yet.
     exported_at: Option<Instant>,
     /// How many times the connection to the store had been lost when `check_convergence` last ran.
     /// The store may be restored from a snapshot during an outage. So after each new outage, that
@@ -395,9 +396,9 @@ impl Publisher {
                     // A changed export can make all hosts busy at once, and most of them converge
                     // again quickly. The delay avoids a burst of short-lived "busy" records.
                     Some(since) => since + CONVERGENCE_DELAY,
-                    // The host has converged on a new deploy. `quorate deploy` waits for this news,
-                    // so write it without delay. The exception is a host that has just changed its
-                    // exports: other hosts need time to receive them first.
+                    // The host has converged on a new deploy. The command `quorate deploy` is
+                    // waiting for this record, so normally write it immediately. But if the host
+                    // has just changed its exports, first give other hosts time to receive them.
                     None if has_switched && record.converged => {
                         state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
                     }
@@ -475,9 +476,9 @@ impl Publisher {
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
         // Remember the revision at which this host's exports were last written. Writes up to that
-        // revision came from earlier agents that have stopped. If another process writes the
-        // exports later, a second agent must be running with a copy of this state directory. The
-        // function `standing` checks for such a write.
+        // revision came from earlier agents that have stopped. Any later write that this agent did
+        // not make shows that a second agent runs with a copy of this state directory. The function
+        // `standing` checks for such a write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -583,8 +584,8 @@ impl Publisher {
             last.then.extend(presence);
         }
         // The transactions in `garbage` run last and delete unused data. Skip them if this commit
-        // marks the host as online, because they would fail. Their condition `guard` requires an
-        // unchanged online marker, but the transaction just before them writes the marker.
+        // writes the presence key, which marks the host as online. They would fail in that case,
+        // because their condition `guard` requires that the presence key is unchanged.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

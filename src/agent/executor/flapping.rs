@@ -12,9 +12,9 @@ use tokio::time::{Duration, Instant};
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
-/// A run counts as "in quick succession" if it starts within this time after the resource's last
-/// change. Another program has then probably undone that change. After many such runs in a row, the
-/// agent delays the resource's next runs.
+/// A run counts as "in quick succession" if it starts within this time after the resource last
+/// changed something. Such a run suggests that another program has undone the change. After many
+/// such runs in a row, the agent delays the resource's next runs.
 const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// number is high, so that a person who deletes a file repeatedly still gets immediate repairs.
@@ -44,7 +44,8 @@ struct RecentChanges {
     back: u32,
     /// Whether the last run undid a change by another program or host.
     fights: bool,
-    /// Generation of the vertex. The counts restart when the resource's definition changes.
+    /// The generation of the vertex, which changes when the resource is edited. A new generation
+    /// resets the counter `back`.
     generation: u64,
 }
 
@@ -52,9 +53,9 @@ impl RecentChanges {
     /// How long the resource must stay idle before the agent forgets its recent runs and stops
     /// delaying it.
     ///
-    /// Suppose two agents keep undoing each other's changes, and both already delay their runs.
-    /// While the other agent waits, this resource is idle, although the conflict continues. So the
-    /// required idle time is longer if the last run undid somebody else's change.
+    /// The time is longer if the last run undid somebody else's change. Suppose agents A and B keep
+    /// undoing each other's changes, and both already delay their runs. During B's delay, A's
+    /// resource is idle. A must not mistake that pause for the end of the conflict.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -89,8 +90,8 @@ impl Flapping {
         delay_after(one.soon)
     }
 
-    /// Records the result of a run. If the caller now has to report a conflict, this returns the
-    /// number of repairs.
+    /// Records the result of a run. Returns the number of consecutive repairs if that number has
+    /// just reached [`REPORT_AFTER`]. The caller must then report a conflict.
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {

@@ -488,9 +488,9 @@ impl Executor {
     /// Starts a run, after filling in the values that the resource receives through `recv`. If
     /// these values are invalid, returns an event that reports the run as failed.
     ///
-    /// The values can also change what the resource watches. This method then replaces the watch.
-    /// If the old or the new watch has an error, the method returns an event that reports whether
-    /// the new watch works.
+    /// A received value, such as a new path, can change what the resource watches. In that case,
+    /// this method replaces the watch. If the old or the new watch has an error, the method returns
+    /// an event with the state of the new watch.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;

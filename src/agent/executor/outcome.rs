@@ -87,8 +87,8 @@ impl Executor {
     }
 
     /// Returns a hint for the user about who keeps changing the file or key that this resource
-    /// manages. Returns `None` if the resource gets its content from elsewhere, such as `recv` or a
-    /// `source` file. Updates of that content could explain the repeated changes.
+    /// manages. Returns `None` if the resource gets its content from another input, such as `recv`
+    /// or a `source` file. Such a resource may change often just because its input changes often.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)

@@ -40,11 +40,11 @@ pub(super) struct GraphFile {
     pub(super) candidate: Option<ParsedFile>,
 }
 
-/// The read that is under way.
+/// Tracks a read of the graph file while the read is in progress.
 #[derive(Default)]
 struct PendingRead {
     task: Option<JoinHandle<Loaded>>,
-    /// The file changed since the read began.
+    /// True if the file may have changed since the read began, and must be read again.
     again: bool,
     /// Whether to retry failed resources after the read.
     revive: bool,

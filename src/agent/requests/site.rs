@@ -134,7 +134,8 @@ impl SiteRequests {
         })
     }
 
-    /// Adds the fields of large exports, which the store keeps outside their records.
+    /// Fetches the fields of large exports and adds them to `rows`. The store keeps these fields
+    /// separately from the export's record.
     async fn fetch_bodies(&self, rows: &mut [Row]) -> Result<(), Refusal> {
         let mut budget = LISTED_BYTES_MAX;
         for row in rows {
@@ -434,7 +435,8 @@ impl SiteRequests {
         Ok(())
     }
 
-    /// Returns, for each host, the pairs of export channel and resource kind that the host may use.
+    /// Returns each host's permissions as a list of pairs. A pair consists of an export channel and
+    /// a resource kind that the host may use.
     async fn slots(
         &self,
         cluster: &Operator,
@@ -481,10 +483,11 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // Delete only if the key that marks the host as online is unchanged since `rows` were
-            // selected. So take the expected revision from the same snapshot as `rows`. If the key
-            // were read again here, an agent that has just started would go unnoticed and lose its
-            // exports.
+            // The deletion must fail if the host's agent has started since `rows` were selected. A
+            // starting agent writes the presence key, which marks the host as online. So require
+            // that this key is the same as in `parts`, the snapshot that `rows` came from. Do not
+            // read the key again here: an agent that has just started would go unnoticed and lose
+            // its exports.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online. `purge` selects the exports of an online host only if the
                 // host is decommissioned. Other hosts ignore those exports, so removing them is

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// engine.
 pub(super) struct Shutdown {
     pub(super) stage: ShutdownStage,
-    /// The exit code, unless a signal forces another one.
+    /// The planned exit code. A second SIGINT or SIGTERM overrides it.
     code: u8,
     /// The restart command, if the agent is to restart after the shutdown.
     restart: Option<AgentOrder>,
@@ -81,9 +81,9 @@ impl Shutdown {
         self.restart.as_ref()
     }
 
-    /// The exit code of the process. A second signal changes the code, even after the agent's loop
-    /// has ended. So the caller must provide the latest shutdown stage, which reflects such
-    /// signals.
+    /// Returns the exit code of the process. A second SIGINT or SIGTERM changes the code, and can
+    /// arrive after the agent's loop has ended. So the caller must pass the current shutdown stage
+    /// in `stage`.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }

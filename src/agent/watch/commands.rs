@@ -26,8 +26,8 @@ use crate::kind::process::{Ended, Line, Running, Tail};
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The shortest pause before a command is restarted. The pause doubles each time the command ends
-/// quickly. It returns to this value when a command succeeds after at least 1 s, or fails after at
-/// least 60 s.
+/// quickly. The pause is reset to this value in two cases: the command runs for at least 1 s and
+/// succeeds, or it runs for at least 60 s and fails.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The longest pause before a command is restarted.

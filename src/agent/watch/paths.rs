@@ -405,9 +405,9 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether the directory is a path that was passed to [`PathRegistry::add`], or an ancestor of
-    /// one. With `Scope::Entry`, only the ancestors count. Returns false for a directory that was
-    /// only found by listing a watched tree.
+    /// Whether the directory is a requested path (see [`PathRegistry::add`]) or an ancestor of a
+    /// requested path. For a request with `Scope::Entry`, only the ancestors count, not the path
+    /// itself. Returns false for a directory that was only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -458,9 +458,9 @@ impl PathRegistry {
         for path in want.dirs() {
             match self.refused(path) {
                 None => deepest = None,
-                // An unreadable directory matters only if no directory below it is watched. Suppose
-                // the path is `/a/b/f`, and `/a` is unreadable. A watch on `/a/b` still sees
-                // changes to `f`, so the `None` arm above clears the error.
+                // Suppose the path is `/a/b/f`, and `/a` is unreadable. If `/a/b` can be watched,
+                // that watch still sees changes to `f`. So this error is provisional: the `None`
+                // arm above clears it when the loop reaches a deeper directory that is watched.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -610,8 +610,8 @@ fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
 }
 
 /// Whether `name` belongs to one of the agent's temporary files. Watches on a whole directory
-/// ignore such files; only a watch on the exact name reports them. If directory watches reported
-/// them, the temporary file of a failing run would trigger the next run, for ever.
+/// ignore such files; only a watch on the exact name reports them. This prevents an endless loop,
+/// in which each failing run writes a temporary file and so triggers the next run.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

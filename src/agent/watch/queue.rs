@@ -22,9 +22,9 @@ const EVENT_MAX: usize = 16 + 256;
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The shortest pause between reads of the inotify queue. Pauses begin after a burst of irrelevant
-/// events, which the agent itself can cause by renaming files. Even the shortest pause covers
-/// several renames, so the reader does not wake up for each one.
+/// The shortest pause between reads of the inotify queue. Pauses begin after a burst of events that
+/// concern no watched path. The agent itself can cause such a burst by renaming files. Several
+/// renames fit into even the shortest pause, so the reader does not wake up for each rename.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while

@@ -38,7 +38,7 @@ impl Unclosed {
         let rests = |written: &Instant| *written + PAUSE <= now;
         let ids = self.written.iter().filter(|(_, at)| rests(at)).map(|(id, _)| *id).collect();
         self.written.retain(|_, at| !rests(at));
-        // One timer for all files, since there can be many.
+        // Use a single timer for all files, because there can be many files.
         self.check_at = (!self.written.is_empty()).then(|| now + PAUSE / 2);
         ids
     }

@@ -34,7 +34,8 @@ impl Known {
     pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
-        // Read the deploys last, so that the list includes every deploy that a host has reported.
+        // Read the deploys after the hosts' states. If a host reports that it runs a deploy, the
+        // list of deploys is then recent enough to include that deploy.
         let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
@@ -78,9 +79,10 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The caller checks how the hosts would behave after a deploy. If authentication is on, all
-    // exports will be authenticated by then, because each host will have written them again. So
-    // pretend that authentication has been on since revision 0.
+    // The caller predicts how the hosts will behave after a deploy. An export counts as
+    // authenticated if it was written after etcd authentication was enabled. By the time of the
+    // deploy, each host will have rewritten its older exports. So treat all exports as
+    // authenticated, by pretending that authentication was enabled at revision 0.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

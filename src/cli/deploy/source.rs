@@ -31,7 +31,8 @@ pub(super) fn read(path: &Path) -> Result<Directory, CommandError> {
         return Directory::new(vec![file]).map_err(|why| CommandError::failed(why.to_string()));
     }
     let found = walk(path)?;
-    // Check the sizes first, so that a directory is never read if it exceeds the limit.
+    // Check the size limits before reading any content, so that the files of an oversized directory
+    // are never loaded.
     check_limits(found.iter().map(|file| (file.path.as_str(), file.size)))
         .map_err(|why| CommandError::failed(why.to_string()))?;
     let files = found.into_iter().map(|Found { path: below, executable, .. }| {

@@ -66,8 +66,8 @@ pub(super) async fn run(
     new.apply_in_stages(stages).await
 }
 
-/// Fails if a host got the deploy in an earlier step and is now offline. The deploy may have cut
-/// that host off.
+/// Fails if a host got the deploy in an earlier step and is now offline. The deploy may have broken
+/// that host's connection to the cluster.
 fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError> {
     let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
     match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {
@@ -133,8 +133,8 @@ impl NewDeploy<'_> {
         let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
         let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
         Ok(match submission.map_err(failed)? {
-            // Store the content under a new deploy number, because a host never retries a number
-            // that it has rejected.
+            // A host has rejected this deploy, and would not notice a second submission under the
+            // same deploy number. So store the same files again under a new number.
             Submission::Nothing(id) | Submission::Extend(id, _)
                 if self.submit.again && is_rejected(id) =>
             {
@@ -238,9 +238,9 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // The stage succeeds only if every selected host has converged, and so has tested the
-            // deploy. For example, a host that went offline before the stage began makes the stage
-            // fail.
+            // The stage succeeds only if every selected host has converged. Any other host has not
+            // tested the deploy. For example, the stage fails if a selected host went offline
+            // before the stage began.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });
@@ -256,8 +256,9 @@ impl NewDeploy<'_> {
     }
 
     /// Checks the directory again, and then deploys one stage. The first check assumed that all
-    /// target hosts switch at once. But hosts outside this stage still publish their old exports,
-    /// and collecting those can cause new mistakes.
+    /// target hosts switch to the new deploy at once. But hosts outside this stage still publish
+    /// their old exports. A new graph that collects those old exports can have mistakes that the
+    /// first check did not find.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;

@@ -231,8 +231,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// Returns the keys that can be deleted. These are the keys of old deploys that no known host
-/// needs, and of uploaded data that is not part of any deploy.
+/// Returns the keys that can be deleted. There are two kinds: the keys of old deploys that no known
+/// host needs, and the keys of uploaded data that belongs to no deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;

@@ -35,7 +35,7 @@ const REPORT_DELAY: Duration = Duration::from_millis(4);
 /// A job that returns a `T`. It uses the thread's cache `S`.
 type Job<T, S> = Box<dyn FnOnce(&S) -> T + Send>;
 
-/// A job with its number.
+/// A job together with its sequence number.
 type Numbered<T, S> = (u64, Job<T, S>);
 
 /// The mutex guard for the pool's state.
@@ -68,7 +68,7 @@ struct State<T, S> {
     /// Jobs that wait for a thread. The queue is bounded, since a resource has only one run at a
     /// time.
     waiting: VecDeque<Numbered<T, S>>,
-    /// The sequence number that the most recently submitted job has.
+    /// The sequence number of the most recently submitted job.
     newest: u64,
     done: Vec<T>,
     /// The start time of the first job in `done`.
@@ -292,9 +292,10 @@ impl<T: Send + 'static, S> Shared<T, S> {
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report earlier results before starting `job`, because `job` could hang and hold
-                // them back. While the queue has jobs, a spare thread watches for hangs and reports
-                // such results. But `job` was the last in the queue, so no thread will watch it.
+                // Report the results of earlier jobs now, because `job` could hang and delay them.
+                // Normally, a spare thread detects a hanging job and reports the waiting results.
+                // But the spare thread does so only while jobs are queued, and the queue is now
+                // empty.
                 cache = None;
                 state = self.report(state);
             }

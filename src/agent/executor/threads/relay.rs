@@ -25,7 +25,8 @@ pub(crate) trait LoopPoll: Send + Sync {
     fn poll_now(&self);
 }
 
-/// Wraps a future so that other threads can poll it. The relay returns the future's result.
+/// Wraps a future so that other threads can poll it. Awaiting the `Relay` returns the result of the
+/// wrapped future.
 pub(crate) struct Relay<T> {
     shared: Arc<Shared<T>>,
 }

@@ -121,9 +121,9 @@ async fn link_that_replaces_a_directory_in_a_tree_is_not_followed() {
     scene.add(2, "marker").await;
     let before = kernel_watches(&scene.path("t"));
     assert!(before >= 2, "{before}");
-    // The three calls below create `t/d`, remove it, and put a symbolic link in its place. The
-    // watcher reads their events in one batch. So when it learns of the directory, `t/d` is already
-    // a link.
+    // The three calls below create the directory `t/d`, remove it, and put a symbolic link in its
+    // place. The watcher reads all three events in one batch. So when the watcher handles the
+    // creation of the directory, `t/d` is already a link.
     for _ in 0..20 {
         fs::create_dir(scene.path("t/d")).unwrap();
         fs::remove_dir(scene.path("t/d")).unwrap();
