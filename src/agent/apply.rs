@@ -31,8 +31,8 @@ impl Agent {
         }
         match self.compile().await {
             Err(findings) => self.refuse(&findings),
-            // The agent has rejected the newest graph file and reverted to the previous version.
-            // Only that previous version has compiled here, so keep the error of the newest file.
+            // The newest graph file was rejected, so this compilation used the previous version.
+            // The newest file is still invalid, so keep its error.
             Ok(()) if self.graph_file.is_reverted => {}
             Ok(()) => {
                 if self.graph_file.refused_with.take().is_some() {
@@ -134,9 +134,9 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // A host can collect its own exports. The graph of such a host is complete only after those
-        // exports have been read back from the store. `publish_own` has just set which exports to
-        // expect, so check the completeness again.
+        // A host can collect its own exports. Its graph is then incomplete until it has read them
+        // back from the store. `publish_own` may just have added exports, so check again whether
+        // the graph is complete.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -192,9 +192,8 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // A rejected file must not change which exports this host subscribes to. But `compile`
-        // subscribes before it knows whether the file is valid. So if the new file changes the
-        // collect rules, validate the file first.
+        // If the collect rules have changed, validate the file before calling `compile`. `compile`
+        // subscribes to the exports for the new rules even if the file turns out to be invalid.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -210,17 +209,17 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // The failed compilation may have marked new exports as seen, although they never reached
-        // the running graph. Mark the exports as changed, so that the agent processes them again.
+        // The failed compilation may have consumed a notification about new exports without
+        // applying them. Raise the notification again, so that the agent still applies them.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // The planner recognizes its `Program` by comparing pointers. `revert` may have
-                // parsed the old text again, into an equal `Program` in a new allocation. So give
-                // the planner the new pointer.
+                // The planner detects a new `Program` by its address. `revert` may have parsed the
+                // old file again, so the same program may have a new address. Give the planner that
+                // address.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -382,9 +381,9 @@ impl Agent {
         lacked && whole
     }
 
-    /// Reruns the resources that use `purge` if the graph has just become complete, which means
-    /// that no collected export is missing any more. Pass the result of [`Self::completes`] as
-    /// `just_now`. Call this only after the engine has received the graph.
+    /// Reruns the resources that use `purge` when the last missing export has been added to the
+    /// graph. Pass the result of [`Self::completes`] as `just_now`. Call this only after the engine
+    /// has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

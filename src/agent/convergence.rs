@@ -150,9 +150,8 @@ impl Agent {
 
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
-        // Just after a restart, the agent does not know yet which deploy to run. Until the agent
-        // knows, it does not overwrite the status that it stored before the restart. But if the
-        // agent has rejected a deploy, it must report the rejection now.
+        // A restarted agent keeps its old status in the store until it knows which deploy to run.
+        // The exception is a rejected deploy, which the agent reports immediately.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;
@@ -191,7 +190,7 @@ impl Agent {
     /// event that stops the engine.
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
-        // The agent has not converged until it has applied the new exports.
+        // New exports may be waiting to be applied. In that case, the agent has not converged yet.
         let more = quiet && self.exchange.has_new_exports();
         if quiet == self.convergence.is_logged || more {
             return None;

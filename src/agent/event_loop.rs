@@ -221,8 +221,9 @@ impl Agent {
 
     /// Publishes the delayed exports whose resources have just started to run.
     ///
-    /// A resource with `export: true` is both exported and run on this host. Its export must wait
-    /// until its dependencies have succeeded. The start of its run shows that they have succeeded.
+    /// A resource with `export: true` is both exported and run on this host. The export is
+    /// published only after the resource's dependencies have succeeded, which is when the resource
+    /// starts to run.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

@@ -43,9 +43,9 @@ pub const EXIT_TIME: u8 = 4;
 /// Converged, but some resources failed or are blocked.
 pub const EXIT_PARTIAL: u8 = 5;
 
-/// How long an idle thread of Tokio's blocking pool waits for work before it exits. Each exit wakes
-/// the process, but a converged agent should sleep without interruption. So the time is short, and
-/// all idle threads exit right after the agent has converged.
+/// How long an idle thread of Tokio's blocking pool waits for work before it exits. The time is
+/// short, so that these threads exit right after the agent has converged. A later exit would wake
+/// up an otherwise sleeping process.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -71,8 +71,8 @@ pub fn run(settings: Settings) -> u8 {
             return EXIT_FAILED;
         }
     };
-    // Run the event loop as a task, not on the main thread. When another task wakes the loop, Tokio
-    // can then run both on the same worker thread, which saves a thread switch.
+    // Run the event loop as a task, not on the main thread. Tokio can then run the loop on the same
+    // worker thread as the task that woke it, which saves a thread switch.
     let agent = runtime.spawn(startup::run(settings));
     let end = runtime.block_on(agent).unwrap_or_else(|failure| {
         tell(format_args!("error: the agent failed unexpectedly: {failure}\n"));

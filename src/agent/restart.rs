@@ -3,8 +3,8 @@
 //!
 //! The etcd process ends before the restart. The system closes all open files during the restart.
 //!
-//! Between the old agent and the new one, no agent uses the state directory. If a recovery of the
-//! cluster was requested, this module runs it in that gap.
+//! If a cluster recovery was requested, this module runs it just before the new agent starts. No
+//! agent uses the state directory at that time.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

@@ -61,8 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// Replaces the flag at the start of an error message with the name of an environment variable, if
-/// the user set the flag through that variable.
+/// Rewrites an error message that starts with a flag. If the user set that flag through an
+/// environment variable, the result names the variable instead.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;
@@ -149,9 +149,8 @@ impl Surroundings {
     /// Outside systemd, the directory is named after the host, so that several agents can share a
     /// machine without any flags.
     ///
-    /// A systemd service uses `$STATE_DIRECTORY`, with one exception. Suppose that directory has no
-    /// state yet, but a manually started agent has left state in `$STATE_DIRECTORY/HOST`. Then the
-    /// service uses the subdirectory.
+    /// A systemd service normally uses `$STATE_DIRECTORY`. It uses `$STATE_DIRECTORY/HOST` if only
+    /// that subdirectory has state, left there by a manually started agent.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

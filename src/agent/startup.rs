@@ -284,8 +284,8 @@ impl RunningAgent {
             self
         });
         self = relay.await;
-        // Variables are dropped in reverse order. So `temporary` comes first here: the temporary
-        // state directory must be removed after the socket that it contains.
+        // Declare `temporary` first, so that it is dropped last. Dropping it removes the temporary
+        // state directory, and the socket in that directory must be removed first.
         let RunningAgent { temporary, agent, membership, .. } = self;
         let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
             agent;
@@ -423,8 +423,7 @@ async fn membership(
 }
 
 /// Replaces the error "the state directory belongs to another host" with "the machine was renamed".
-/// Keeps the original error if the user chose the host name, because renaming the machine cannot
-/// change a chosen name.
+/// Does so only if the agent uses the machine's host name, not a name that the user chose.
 fn explain_new_name(
     settings: &Settings,
     refusal: crate::cluster::StartError,

@@ -180,10 +180,9 @@ impl Follower {
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // A trial checks that the host still reaches its cluster. If the trial fails, the host
-        // returns to the deploy that is saved on disk. So start a trial only if the saved deploy is
-        // older than the new one. Suppose deploy 5 is saved, and an operator rolls back to deploy
-        // 4. A failed trial of deploy 4 would undo the operator's rollback.
+        // Only a deploy that is newer than the one saved on disk gets a trial (a check that the
+        // host still reaches its cluster). A failed trial restores the saved deploy. After an
+        // operator's rollback from deploy 5 to deploy 4, that would bring deploy 5 back.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
@@ -223,11 +222,10 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // Switching back can fail, because the previous deploy may no longer compile. The agent
-        // then keeps running the new deploy. If the store later becomes reachable, the new deploy
-        // has not cut off the host after all and should be saved. So start a second trial, which
-        // waits for the store without a time limit. If switching back succeeds, `graph_changed`
-        // cancels the second trial.
+        // The switch back fails if the previous deploy no longer compiles. The new deploy then
+        // keeps running, and should be saved if the store becomes reachable again. So start a
+        // second trial, which waits for the store without a time limit. If the switch back
+        // succeeds, `graph_changed` cancels this trial.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

@@ -42,9 +42,9 @@ impl Reader {
         }
     }
 
-    /// Fetches a deploy and reads this host's graph file from it. `Err` means a temporary problem,
-    /// and the caller must retry. A retry cannot fix an invalid deploy, so that case returns `Ok`,
-    /// with the error in `Prepared::loaded`.
+    /// Fetches a deploy and reads this host's graph file from it. Returns `Err` for a temporary
+    /// problem, and the caller must then retry. If the deploy itself is invalid, returns `Ok` with
+    /// the error in `Prepared::loaded`.
     pub(super) async fn prepare(
         self,
         wanted: Option<RunningDeploy>,

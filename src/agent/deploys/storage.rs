@@ -23,9 +23,8 @@ const FOLDER: &str = "deploy";
 const RUNNING: &str = "running.json";
 /// The subdirectory for the files that come with a deploy, which its resources read as input.
 const FILES: &str = "files";
-/// A host abandons a deploy if it loses contact with its cluster after applying the deploy. It
-/// remembers this many abandoned deploys. The store keeps the same number of deploys, plus any
-/// older ones that a host still needs.
+/// How many abandoned deploys a host remembers. A host abandons a deploy that cuts it off from its
+/// cluster. The limit matches the number of deploys that the store normally keeps.
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;

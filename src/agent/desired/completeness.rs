@@ -12,8 +12,8 @@ use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
 /// How long the agent waits for more exports to arrive from the store. The wait begins when the
-/// agent starts, loads a new graph file, or reaches the store again. It gives the host time to read
-/// its own exports back from the store, and to learn which hosts are authenticated.
+/// agent starts, loads a new graph file, or reconnects to the store. During the wait, the host can
+/// read its own exports back and learn which hosts are authenticated.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// Tracks whether the graph may still lack exports that this host has not read from the store yet.
@@ -52,7 +52,8 @@ impl Completeness {
     /// Whether this host has read all exports that its current rules could match.
     ///
     /// While another host updates its exports, some of them are briefly missing from `view`. This
-    /// method ignores such a gap if an earlier call has already found all exports for these rules.
+    /// method still returns true during such an update, if it has already returned true for the
+    /// same rules.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

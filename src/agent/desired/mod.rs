@@ -26,9 +26,9 @@ pub(super) struct DesiredState {
     /// Collected resources that are not applied, because a template in their collect rule failed to
     /// render.
     pub(super) template_failures: Vec<String>,
-    /// A copy of the list in the state directory that names all resources collected with
-    /// `gone: remove`. Suppose an export is withdrawn while the agent is stopped. After the
-    /// restart, this list shows the agent which resource to remove.
+    /// All resources that were collected with `gone: remove`, as saved in the state directory.
+    /// Suppose an export is withdrawn while the agent is stopped. After the restart, this list
+    /// shows the agent which resource to remove.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the connection to the store (syncing, live or stale) when the exports were
     /// read.

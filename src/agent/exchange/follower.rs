@@ -43,13 +43,13 @@ pub(super) struct OwnRecords {
     pub(super) current: bool,
     /// How many times the connection to the store was lost.
     pub(super) losses: u64,
-    /// The newest store revision that the watch on the publisher records has seen. A publisher
-    /// record summarizes all exports of one host.
+    /// The latest known revision of the publisher records. Each host has one publisher record,
+    /// which summarizes its exports.
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The follower watches this host's stored exports with one watch for each topic (channel and
-    /// kind). This map holds the newest revision that each watch has seen.
+    /// The latest known revision of this host's exports in the store, for each topic (channel and
+    /// kind).
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether the stored exports of this host agree with the checksums in its publisher record.
     pub(super) whole: bool,
@@ -316,9 +316,8 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // Remember whether the store was reachable before this event, to detect a change after the
-        // `match`. The publisher must be notified whenever the connection is lost or restored, even
-        // if the event contains no record of this host.
+        // Used after the `match` to detect that the connection was lost or restored. The publisher
+        // must be notified of both, even if the event has no record of this host.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -406,9 +405,8 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Accept the offline host's incomplete exports only if the follower has finished
-            // reading the store. Otherwise, the missing exports might be under a key prefix that is
-            // still being read.
+            // Accept an incomplete set of exports only after the follower has read all key
+            // prefixes. Until then, the missing exports may be in the store but not read yet.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);
             }
@@ -482,8 +480,9 @@ impl Follower {
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
             // While the store appears to be replaced or rolled back, the view keeps its old
-            // exports. So the view must also keep its old list of fully read topics. Otherwise, a
-            // new topic would be listed without its exports, and would look empty.
+            // exports. So the view must also keep its old list of fully read topics. Otherwise, the
+            // view would list a newly read topic but none of its exports, and the topic would look
+            // empty.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

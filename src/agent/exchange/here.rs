@@ -180,8 +180,8 @@ impl Exchange {
         });
     }
 
-    /// How many of this host's exports should be in the store by now, but are missing. An export
-    /// that is delayed until a local resource starts is not due yet.
+    /// How many of this host's exports are missing from the store. This does not count exports that
+    /// are still waiting for their local resource to start.
     pub(in crate::agent) fn unpublished(&self) -> usize {
         let published = self.tasks.published.borrow().settled(self.awaited.len());
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }

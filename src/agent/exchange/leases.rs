@@ -13,8 +13,8 @@ use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
 /// The longest time between two refreshes of a lease. etcd counts a lease's TTL from the last
-/// refresh, not from the moment when the host stops. So an export that should outlive its host by
-/// 60 minutes may expire after 59.
+/// refresh, not from the moment when the host stops. So an export with a TTL of 60 minutes may
+/// expire as early as 59 minutes after its host stops.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.

@@ -179,8 +179,8 @@ pub struct ExchangeTasks {
 /// keeps the record. So the host never appears offline.
 ///
 /// The channel `granted` delivers host labels, the policy, and the revision at which etcd
-/// authentication was enabled. Before that revision, any client could have forged this host's data
-/// in the store. So the tasks rewrite this host's data if it is older than that revision.
+/// authentication was enabled. The tasks rewrite any data of this host that is older than this
+/// revision, because any client could have forged it.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
 /// replace the presence record of an earlier agent with the same name.

@@ -96,13 +96,13 @@ struct PublisherState {
     /// When the publisher last wrote exports. Also set when the publisher has to postpone a write
     /// because it does not know the encryption keys yet.
     exported_at: Option<Instant>,
-    /// How many times the connection to the store had been lost when `check_convergence` last ran.
-    /// The store may be restored from a snapshot during an outage. So after each new outage, that
-    /// method checks that this host's convergence record is still there.
+    /// The number of store outages, as of the last call of `check_convergence`. After each new
+    /// outage, that method checks that this host's convergence record is still in the store. The
+    /// store may have been restored from a snapshot in the meantime.
     losses: u64,
-    /// The moment at which this host's convergence status changed, if the change is not written
-    /// yet. The next field, `busy_since`, is the moment at which the host became busy.
+    /// When this host's convergence status changed. `None` once the change has been written.
     pending_since: Option<Instant>,
+    /// When the host became busy.
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
     key_error: Option<String>,
@@ -226,9 +226,8 @@ impl Publisher {
             self.report((0, 0), vec![format!("{text}; nothing is published; {undo}")]);
             return Ok(next);
         }
-        // To decide what to write, the publisher must know which exports of this host are already
-        // in the store. Another task loads them into `own`, separately for each channel and kind.
-        // Wait until that task has loaded the channel and kind of every wanted export.
+        // The publisher compares the wanted exports with the stored exports in `own`. Another task
+        // loads `own` topic by topic. Wait until it has loaded the topic of every wanted export.
         let known = |export: &WantedExport| own.slots.contains_key(&export.slot());
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
@@ -475,10 +474,9 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Remember the revision at which this host's exports were last written. Writes up to that
-        // revision came from earlier agents that have stopped. Any later write that this agent did
-        // not make shows that a second agent runs with a copy of this state directory. The function
-        // `standing` checks for such a write.
+        // Treat all exports written so far as the work of earlier agents. If another process writes
+        // this host's exports after this revision, `standing` concludes that a second agent is
+        // running with a copy of this state directory.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -583,9 +581,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // The transactions in `garbage` run last and delete unused data. Skip them if this commit
-        // writes the presence key, which marks the host as online. They would fail in that case,
-        // because their condition `guard` requires that the presence key is unchanged.
+        // The transactions in `garbage` delete unused data, and run last. Each requires that this
+        // host's presence key is unchanged (`guard`). If this commit writes that key, they would
+        // fail, so skip them.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

@@ -19,9 +19,8 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// The keys that the agent uses to check whether the store has this host's public key. At
-    /// first, this field holds only this host's key. Once the field `all` is set, both fields hold
-    /// the same keys.
+    /// Used to check that the store has this host's public key. Holds only that key until `all` is
+    /// set. After that, it is a copy of `all`.
     pub(super) own: Option<Arc<Keys>>,
     /// The public key of each host. The agent does not fetch these keys until this host has an
     /// export to encrypt.

@@ -36,8 +36,8 @@ const CHANGE_DELAY: Duration = Duration::from_millis(500);
 /// decommissioned hosts. The task ends when the returned receiver is dropped. The first value comes
 /// from the cache file, if there is one.
 ///
-/// Any client could write the record that says that etcd authentication is enabled. So the task
-/// uses `cluster` to ask etcd directly before it trusts that record.
+/// A record in the store says whether etcd authentication is enabled, but any client could forge
+/// it. So the task confirms the record by asking etcd through `cluster`.
 pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,

@@ -45,8 +45,8 @@ impl Unsynced {
     /// Marks a resource's directory as needing a sync if the finished run may have written data.
     /// That includes a failed run.
     ///
-    /// Until the first sync begins, even a run without changes marks the directory. The reason is
-    /// that the previous agent process may have left unsynced data there.
+    /// The previous agent process may have left unsynced data. So until the first sync begins,
+    /// every run marks its directory, even if it changed nothing.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;

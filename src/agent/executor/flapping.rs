@@ -12,15 +12,15 @@ use tokio::time::{Duration, Instant};
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
-/// A run counts as "in quick succession" if it starts within this time after the resource last
-/// changed something. Such a run suggests that another program has undone the change. After many
+/// Two runs of a resource are "in quick succession" if the first changes something and the second
+/// starts within this time. That suggests that another program has undone the change. After many
 /// such runs in a row, the agent delays the resource's next runs.
 const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// number is high, so that a person who deletes a file repeatedly still gets immediate repairs.
 const FREE: u32 = 200;
-/// The starting value for the delay between runs. The first [`FREE`] runs in quick succession have
-/// no delay. The next run waits twice this value, and each further run doubles the delay again.
+/// The base of the exponential backoff. After [`FREE`] runs in quick succession, the next runs wait
+/// 200 ms, 400 ms, and so on.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
@@ -95,10 +95,9 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // Ignore a run that changed nothing, because it does not prove that the conflict is
-            // over. The agent's own repair may have triggered this run through the resource's
-            // watch. The method `delay` has already counted the run in the field `soon`, so undo
-            // that.
+            // A run that changed nothing is not counted. It may only have been triggered by the
+            // agent's own repair, so the conflict may still be going on. `delay` has already
+            // incremented `soon` for this run, so decrement it again.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

@@ -358,8 +358,8 @@ impl Executor {
         }
         if Watches::is_source(touched.id) {
             self.watches.take_source_event(touched.id, touched.error, Instant::now());
-            // Update the watches on symlink targets before asking the agent to read the graph file.
-            // In this order, no change is missed.
+            // The graph file may be a symlink with a new target. Watch that target before the agent
+            // reads the file, so that no change is missed.
             self.watches.follow_links().await;
             self.news.is_graph_file_touched = true;
             return;
@@ -510,9 +510,9 @@ impl Executor {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // Notify the engine only if the old or the new watch has an error. A change may have
-            // gone unnoticed while the watch was being replaced, but that needs no event. The run
-            // that starts below will see the change.
+            // Notify the engine only if the old or the new watch has an error. A file change
+            // between removing the old watch and adding the new one needs no event: the run that
+            // starts below will see it.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }

@@ -86,9 +86,9 @@ impl Executor {
         tracing::warn!("{id} had to be corrected {times} times in a row: {rival}");
     }
 
-    /// Returns a hint for the user about who keeps changing the file or key that this resource
-    /// manages. Returns `None` if the resource gets its content from another input, such as `recv`
-    /// or a `source` file. Such a resource may change often just because its input changes often.
+    /// Returns a hint about what may be overwriting this resource's file or key. Returns `None` if
+    /// the resource gets its content from another input, such as `recv` or a `source` file. Such a
+    /// resource may change often just because its input changes often.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)

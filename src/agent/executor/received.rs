@@ -51,10 +51,8 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // The new values may change what the resource watches. So save its old watches in
-        // `watched`, to compare them with the new watches below. If the previous values were
-        // invalid, no resource was built from them. In that case, `watched` is `None`, and the
-        // watches are always replaced.
+        // Remember the old watches, to detect below whether the new values change them. `watched`
+        // is `None` if the previous values were invalid. The watches are then always replaced.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();

@@ -283,8 +283,8 @@ pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic
     (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)
 }
 
-/// Like [`check`], but relative paths in resources are resolved with `path_of`. If the only errors
-/// are missing files, the `Program` is still returned, so that the caller can check it further.
+/// Like [`check`], but relative paths in resources are resolved with `path_of`. Returns the
+/// `Program` even if some of its input files are missing, so that the caller can check it further.
 pub(crate) fn check_with(text: &str, path_of: PathOf<'_>) -> (Option<Program>, Vec<Diagnostic>) {
     let (mut program, mut findings) = yaml::parse(text);
     let resources = program.iter_mut().flat_map(|one| &mut one.resources);

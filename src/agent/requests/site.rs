@@ -33,9 +33,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// How many bytes of large exports one listing may include. If a large export does not fit, it is
-/// listed without its fields. The limit helps to keep the whole answer below 64 MiB, which is the
-/// most that a client reads.
+/// The maximum total size of the large exports in one listing. If a large export does not fit, it
+/// is listed without its fields. The limit helps to keep the answer below the 64 MiB that a client
+/// accepts.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -483,15 +483,13 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // The deletion must fail if the host's agent has started since `rows` were selected. A
-            // starting agent writes the presence key, which marks the host as online. So require
-            // that this key is the same as in `parts`, the snapshot that `rows` came from. Do not
-            // read the key again here: an agent that has just started would go unnoticed and lose
-            // its exports.
+            // Delete only if the host's presence key is unchanged since `rows` were read from the
+            // snapshot `parts`. An agent writes that key when it starts, and a running agent must
+            // keep its exports. Comparing with a fresh read of the key would miss an agent that
+            // started after the snapshot.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online. `purge` selects the exports of an online host only if the
-                // host is decommissioned. Other hosts ignore those exports, so removing them is
-                // safe.
+                // The host is online but decommissioned, or `purge` would have skipped it. Other
+                // hosts ignore its exports, so removing them is safe.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };

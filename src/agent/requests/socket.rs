@@ -128,8 +128,8 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Creates the socket in `folder` and listens on it. An existing socket is replaced. The caller
-    /// holds the directory's lock, so such a socket can only be left over from a killed agent.
+    /// Creates the socket in `folder` and listens on it. An existing socket is replaced: it must be
+    /// left over from a killed agent, because the caller holds the directory's lock.
     ///
     /// `changes` signals that watching clients may need an update. `operator` answers cluster
     /// requests, and is `None` on a standalone agent.

@@ -31,8 +31,8 @@ const READ: Duration = Duration::from_secs(3);
 /// Answers a client's request. For [`Topic::Exports`] and [`Topic::Collect`], all exports must
 /// first be read from the store. A separate task does that and replies later.
 ///
-/// Returns true if the caller must rebuild the graph. This happens when an operator accepts a
-/// suspicious change in the exports of a collect rule.
+/// Returns true if the caller must rebuild the graph. This happens when an operator allows a
+/// collect rule to drop more exports than its `max_drop`.
 pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     let Request { topic, name, answer } = request;
     match topic {
@@ -79,9 +79,9 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Value {
-        // Call these methods before borrowing the `watch` channels below, because the methods
-        // borrow the same channels. Each borrow holds a read lock. A nested borrow would deadlock
-        // if a writer started to wait between the two borrows.
+        // `has_settled` and `waits_for` borrow the same `watch` channels as the lines below, so
+        // call them first. A borrow holds a read lock, and nested read locks can deadlock with a
+        // waiting writer.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();

@@ -81,16 +81,15 @@ impl Shutdown {
         self.restart.as_ref()
     }
 
-    /// Returns the exit code of the process. A second SIGINT or SIGTERM changes the code, and can
-    /// arrive after the agent's loop has ended. So the caller must pass the current shutdown stage
-    /// in `stage`.
+    /// Returns the exit code of the process. A second SIGINT or SIGTERM changes the code. The
+    /// caller passes the current `stage`, because that signal may have arrived after the agent's
+    /// loop ended.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }
 
-    /// Returns the time at which the next time limit expires. Before the shutdown, that limit is
-    /// `--max-runtime`. After `--max-runtime` has expired, a second limit ends the wait for runs
-    /// that hang.
+    /// Returns the next deadline. While the agent runs, this is the end of `--max-runtime`. After
+    /// that, it is the time at which the agent stops waiting for runs that hang.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }

@@ -292,9 +292,8 @@ impl FileWatcher {
         self.pending.extend(retried);
     }
 
-    /// Removes all watches before the inotify file descriptor is closed. With watches left, the
-    /// `close` call takes 8 to 16 ms. Right after the watches are removed, the call is ten times
-    /// faster.
+    /// Removes all watches, so that closing the inotify file descriptor is fast. With watches left,
+    /// `close` takes 8 to 16 ms, about ten times longer.
     async fn end(mut self) {
         for descriptor in self.descriptors.drain().map(|(_, one)| one) {
             // An error means that the directory and its watch are already gone.
@@ -357,9 +356,9 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Notes that a watched file was modified and is still open. Only individually watched files
-    /// count here. For a watched directory, a write is reported only when the file is closed.
-    /// Otherwise, a log file that stays open for days would keep causing events.
+    /// Notes that a watched file was modified and is still open. Ignores watches on whole
+    /// directories, which report a write only when the file is closed. Otherwise, a log file that
+    /// stays open for days would keep causing events.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -367,8 +366,8 @@ impl FileWatcher {
         }
     }
 
-    /// Detects the renames that the agent makes itself. Before a resource moves a temporary file
-    /// into place, it announces the file's name and its own watch ID. If `event` completes an
+    /// Detects the renames that the agent makes itself. A resource announces such a rename in
+    /// advance, with the name of its temporary file and its watch ID. If `event` completes an
     /// announced rename, returns that watch ID.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {

@@ -177,9 +177,8 @@ impl PathRegistry {
     /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
     /// commands of [`PathRegistry::next_command`].
     ///
-    /// The path replaces any earlier path of `id`, which may free an inotify watch. The kernel
-    /// limits the number of these watches, so other IDs may be waiting for a free watch. If a watch
-    /// was freed, this method returns the waiting IDs.
+    /// The path replaces any earlier path of `id`. If that frees an inotify watch, returns the IDs
+    /// that were waiting for one because of the kernel's limit.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -207,8 +206,7 @@ impl PathRegistry {
     }
 
     /// Increments the reference count of this directory. If the count was zero, does the same for
-    /// the parent, and so on. Each of these directories gets an inotify watch queued, unless it
-    /// already has one.
+    /// the parent, and so on. Queues an inotify watch for each of these directories that has none.
     fn request(&mut self, path: &Path) {
         for path in path.ancestors() {
             let dir = match self.dirs.get_mut(path) {
@@ -405,9 +403,9 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether the directory is a requested path (see [`PathRegistry::add`]) or an ancestor of a
-    /// requested path. For a request with `Scope::Entry`, only the ancestors count, not the path
-    /// itself. Returns false for a directory that was only found by listing a watched tree.
+    /// Whether a path passed to [`PathRegistry::add`] needs this directory. For `/a/b`, that is
+    /// true of `/` and `/a`, and also of `/a/b` unless the scope is `Scope::Entry`. Returns false
+    /// for a directory that was only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -479,8 +477,8 @@ impl PathRegistry {
     }
 
     /// Handles an inotify event, and returns the IDs of the affected watches. The event may make
-    /// new kernel watches necessary. So before it reports these IDs, the caller must run each
-    /// command that [`PathRegistry::next_command`] returns.
+    /// new kernel watches necessary. So the caller must first run all commands from
+    /// [`PathRegistry::next_command`], and only then report the IDs.
     pub(super) fn event(
         &mut self,
         wd: Wd,
@@ -517,9 +515,8 @@ impl PathRegistry {
     /// The fast path of [`PathRegistry::event`], for the usual event about a plain file. Returns
     /// `None` if the event needs the slow path.
     ///
-    /// An event about a watched directory needs the slow path. For speed, this method compares only
-    /// `name` with the names of all watched directories, not whole paths. So a plain file with such
-    /// a name takes the slow path too.
+    /// An event about a watched directory needs the slow path. So does a plain file that has the
+    /// same name as any watched directory, because this method compares only names, for speed.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {

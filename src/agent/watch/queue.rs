@@ -23,8 +23,8 @@ const EVENT_MAX: usize = 16 + 256;
 const IRRELEVANT_READS: u32 = 8;
 
 /// The shortest pause between reads of the inotify queue. Pauses begin after a burst of events that
-/// concern no watched path. The agent itself can cause such a burst by renaming files. Several
-/// renames fit into even the shortest pause, so the reader does not wake up for each rename.
+/// concern no watched path. The agent itself can cause such a burst by renaming files. Even this
+/// short pause spans several renames, so the reader does not wake up for each one.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while
@@ -32,8 +32,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// watched directory.
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
-/// Two reads count as "in a row" for [`IRRELEVANT_READS`] if at most this time lies between them.
-/// Time spent in a deliberate pause is not counted.
+/// Two reads count as "in a row" for [`IRRELEVANT_READS`] if they are at most this far apart. Time
+/// spent in a deliberate pause is not counted.
 const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.

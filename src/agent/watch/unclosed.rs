@@ -1,6 +1,6 @@
 //! Files that were written or truncated, but have not been closed. Such a file is checked once the
-//! writes have paused. An immediate check could read incomplete content. Waiting for the file to be
-//! closed does not work either, because truncate(2) causes no close event.
+//! writes have paused. An immediate check could read incomplete content. The watcher cannot simply
+//! wait for a close event, because truncate(2) causes none.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

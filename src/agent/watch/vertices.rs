@@ -223,9 +223,9 @@ impl Watches {
                 {
                     let id = self.new_id(&vertex);
                     vertex_watches.add_path(id);
-                    // Even if watching the path fails, the file watcher keeps the ID. It watches as
-                    // many of the path's directories as it can, and sends an event once the problem
-                    // is gone.
+                    // The file watcher keeps this ID even if it cannot watch the path. It still
+                    // watches the other directories on the way to the path, and sends an event once
+                    // the problem is gone.
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }
@@ -259,16 +259,16 @@ impl Watches {
 
     /// Returns a handle that stops a vertex from triggering itself.
     ///
-    /// A vertex can watch several paths, but it manages only the first. Before the vertex renames a
-    /// file to that path, it notifies the file watcher through this handle. The watcher then
-    /// ignores the rename for that path.
+    /// The vertex uses the handle to announce that it will rename a file to the path that it
+    /// manages (its first watched path). The file watcher then sends that watch no event for the
+    /// rename.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
     }
 
-    /// Returns the vertex that owns this watch, but only if the vertex manages the watched path. A
-    /// vertex can watch several paths, and manages only the first in its list.
+    /// Returns the vertex that manages the path of this watch. A vertex manages only the first path
+    /// that it watches. For a watch on any of its other paths, returns `None`.
     pub(crate) fn managing(&self, watch: u64) -> Option<&VertexId> {
         let vertex = self.paths.get(&watch)?;
         let first = self.vertex_watches.get(vertex)?.first;

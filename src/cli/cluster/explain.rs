@@ -45,8 +45,8 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     if args.json { print_json(&explanation) } else { print(&explanation::render(&explanation)) }
 }
 
-/// Reads a saved explanation, which includes the controller's input. Recomputes the controller's
-/// decision from that input.
+/// Reads the saved output of `explain --json`, and recomputes the membership decision from the
+/// cluster state in that file.
 fn read(file: &Path) -> Result<Explanation, CommandError> {
     let text = crate::agent::graph_file::read::read(file).map_err(CommandError::failed)?;
     let explanation: Explanation = serde_json::from_str(&text).map_err(|why| {

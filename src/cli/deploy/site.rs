@@ -34,8 +34,8 @@ impl Known {
     pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
-        // Read the deploys after the hosts' states. If a host reports that it runs a deploy, the
-        // list of deploys is then recent enough to include that deploy.
+        // Read the deploys after the hosts' states. In this order, the list includes every new
+        // deploy that a host has reported.
         let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
@@ -79,10 +79,9 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The caller predicts how the hosts will behave after a deploy. An export counts as
-    // authenticated if it was written after etcd authentication was enabled. By the time of the
-    // deploy, each host will have rewritten its older exports. So treat all exports as
-    // authenticated, by pretending that authentication was enabled at revision 0.
+    // `proved` is the revision at which etcd authentication was enabled. Only exports written after
+    // it count as authenticated. Hosts rewrite their older exports, and the caller wants to predict
+    // the state after that. So use revision 0, which makes all exports count.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

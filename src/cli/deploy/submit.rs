@@ -98,8 +98,9 @@ struct Applied {
 }
 
 impl Applied {
-    /// Returns the command's exit code, based on the states of the hosts. If a host has converged
-    /// on an older deploy, somebody has rolled this deploy back. That counts as a failure too.
+    /// Returns the command's exit code, based on the states of the hosts. The command also fails if
+    /// a host has converged on an older deploy, which means that somebody has rolled this deploy
+    /// back.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
@@ -133,8 +134,8 @@ impl NewDeploy<'_> {
         let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
         let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
         Ok(match submission.map_err(failed)? {
-            // A host has rejected this deploy, and would not notice a second submission under the
-            // same deploy number. So store the same files again under a new number.
+            // A host has rejected this deploy, and the user passed `--again`. The host would not
+            // retry the same deploy number, so store the files under a new number.
             Submission::Nothing(id) | Submission::Extend(id, _)
                 if self.submit.again && is_rejected(id) =>
             {
@@ -238,9 +239,8 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // The stage succeeds only if every selected host has converged. Any other host has not
-            // tested the deploy. For example, the stage fails if a selected host went offline
-            // before the stage began.
+            // The stage fails unless every selected host has converged. A host that is offline, for
+            // example, has not tested the deploy.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });
@@ -256,9 +256,9 @@ impl NewDeploy<'_> {
     }
 
     /// Checks the directory again, and then deploys one stage. The first check assumed that all
-    /// target hosts switch to the new deploy at once. But hosts outside this stage still publish
-    /// their old exports. A new graph that collects those old exports can have mistakes that the
-    /// first check did not find.
+    /// target hosts switch at once. In a staged deploy, the hosts of later stages still publish
+    /// their old exports. Collecting those exports can cause errors that the first check did not
+    /// find.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;

@@ -29,8 +29,8 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 /// `before` is the state of the cluster before the command made its change. `deploys` already
 /// includes that change.
 ///
-/// The store may stop answering during the wait. That is not an error: the change was stored
-/// earlier, and an error would suggest that it had failed.
+/// The store may stop answering during the wait. The function does not fail in that case: the
+/// change is already stored, and an error would suggest otherwise.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),

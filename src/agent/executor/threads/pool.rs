@@ -92,9 +92,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Creates a pool. Threads start when jobs arrive.
     ///
     /// Each thread calls `new_cache` to create its own cache, for example of open directory
-    /// handles. A job must see every change that happened before the job was submitted. An older
-    /// cache might not show such a change. So a thread replaces its cache if the cache is older
-    /// than the next job.
+    /// handles. A thread replaces its cache before it runs a job that was submitted after the cache
+    /// was created. So each job sees every change that happened before it was submitted.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {
@@ -152,9 +151,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Waits for results, and takes all that are available.
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
-        // Check for results on every poll, before waiting for a notification. Pool threads usually
-        // send no notification. Instead, they store their results and then poll the caller of this
-        // method directly.
+        // Look for results on every poll, even without a notification. A pool thread usually
+        // delivers its results by polling the event loop directly, and does not notify.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -189,8 +187,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Wakes or starts another thread for the waiting jobs. Call this before the event loop does
     /// lengthy work.
     ///
-    /// Pool threads run the event loop between jobs. So the lengthy work may occupy a pool thread,
-    /// and the waiting jobs would be stuck behind that work.
+    /// The event loop may be running on a pool thread. That thread cannot take a waiting job until
+    /// the loop has finished its work.
     pub(crate) fn hand_over(&self) {
         let mut state = self.shared.lock();
         if !state.waiting.is_empty() {
@@ -248,7 +246,7 @@ impl<T: Send + 'static, S> Shared<T, S> {
     /// Wakes or starts a thread for the waiting jobs, in two cases:
     /// - Fewer than `self.usual` threads are busy. The additional thread takes a job.
     /// - Enough threads are busy, but no thread is checking for jobs that hang. The additional
-    ///   thread takes on that task.
+    ///   thread does that check.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -283,9 +281,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // Each thread has a cache, for example of open directories. A job must not use a cache that
-        // was created before the job was submitted, because the data could be outdated. So the
-        // `u64` holds the highest job number that may use this cache.
+        // This thread's cache, for example of open directories. The `u64` is the number of the
+        // newest job at the time when the cache was created. Later jobs need a new cache, because
+        // this one may be outdated for them.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
@@ -293,9 +291,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
                 // Report the results of earlier jobs now, because `job` could hang and delay them.
-                // Normally, a spare thread detects a hanging job and reports the waiting results.
-                // But the spare thread does so only while jobs are queued, and the queue is now
-                // empty.
+                // No other thread would report them: an idle thread checks for hanging jobs only
+                // while jobs are queued, and the queue is now empty.
                 cache = None;
                 state = self.report(state);
             }

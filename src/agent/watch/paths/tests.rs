@@ -331,8 +331,8 @@ fn temporary_files_of_the_agent_are_not_reported() {
 
 proptest! {
     /// Creates and removes directories at random. Each change to a requested path must be reported.
-    /// Also, the watched directories must be exactly the existing directories on the way to those
-    /// paths.
+    /// Each existing directory on the way to a requested path must be watched, and no other
+    /// directory.
     #[test]
     fn every_change_to_a_requested_path_is_reported(
         steps in prop::collection::vec((0..3u8, 0..14usize), 1..60),
