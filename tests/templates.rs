@@ -80,9 +80,9 @@ fn processor() -> Duration {
     Duration::from_micros(time.num_microseconds().unsigned_abs())
 }
 
-/// A grammar for random templates. Each entry has a symbol such as `S`, a number n, and the texts
-/// that can replace the symbol. These texts may contain further symbols, which are replaced in
-/// turn. To end this recursion, only the first n texts are used beyond a certain depth.
+/// A grammar for random templates. Each entry is `(symbol, n, replacements)`. For example, the
+/// symbol `S` can become `{{ T }}`, and then `T` is replaced in turn. At the maximum depth, only
+/// the first `n` replacements are allowed, so that the recursion ends.
 const GRAMMAR: &[(char, usize, &[&str])] = &[
     (
         'S',
@@ -141,7 +141,7 @@ const GRAMMAR: &[(char, usize, &[&str])] = &[
 ];
 
 /// Replaces a symbol of `GRAMMAR`, such as `S`, with template text. `choices` selects among the
-/// possible replacements. Any other character stays as it is.
+/// possible replacements. If `letter` is not a symbol, it is returned unchanged.
 fn grown(letter: char, depth: usize, choices: &mut impl Iterator<Item = usize>) -> String {
     let Some((_, ends, forms)) = GRAMMAR.iter().find(|(own, ..)| *own == letter) else {
         return letter.to_string();

@@ -126,8 +126,8 @@ fn missing_source_leaves_mirrored_tree_untouched() {
     std::fs::write(site.path("tree/sub/b"), "edited").expect("a file");
     holds(&site, 5, "tree/sub/b", "b");
     std::fs::rename(site.path("source"), site.path("away")).expect("a move");
-    // Also remove a file from the copy in `tree`. The agent must then read the source directory,
-    // even if it missed the event for the rename above.
+    // The agent may have missed that `source` was renamed. Delete one of the copied files too, so
+    // that the agent has to look for `source` again.
     std::fs::remove_file(site.path("tree/a")).expect("it was there");
     let status = has_state(&site, &agent, "file[tree]", "failed");
     assert!(error_of(&status, "file[tree]").contains(&site.fill("DIR/source")), "{status}");
@@ -281,8 +281,8 @@ fn moved_file_is_created_again() {
     for _ in 0..20 {
         std::fs::write(site.path("d/f2"), "written").expect("a file");
     }
-    // The events for `f1` and `f2` share one queue, so the agent handles them in order. Once it has
-    // restored `f1`, it has also handled all writes to the unmanaged file `f2`.
+    // Make sure that the agent has seen all the writes to `f2`: delete `f1`, and wait until it is
+    // restored. This works because the agent handles file events in order.
     std::fs::remove_file(site.path("d/f1")).expect("it was there");
     holds(&site, 5, "d/f1", "x");
     let after = runs(&site) - before;

@@ -102,8 +102,8 @@ fn polled_file_heals_at_next_poll() {
     }
     let watched = healed_after(&site, "watched", 5);
     assert!(watched < Duration::from_secs(1), "{watched:?}");
-    // `healed_after` damages the file and waits for the repair. Call it twice. The first call ends
-    // right after a poll, so the second call has to wait for a whole poll interval.
+    // Damage the file twice, and time only the second repair. The first repair happens during a
+    // poll, so the second repair comes a whole poll interval later.
     healed_after(&site, "slow", 5);
     let slow = healed_after(&site, "slow", 5);
     assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");

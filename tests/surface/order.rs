@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use super::support::Site;
 
-/// The usual sleep time of a command in the test graphs, in milliseconds. It replaces the ten
-/// seconds that the same commands sleep in mgmt's examples.
+/// The usual sleep time of a command in the test graphs, in milliseconds. In mgmt's examples, these
+/// commands sleep for ten seconds.
 const SLEEP: u32 = 500;
 
-/// How many seconds longer than its critical path a graph may run on a busy machine.
-/// `cargo xtask bench timing` measures the real overhead.
+/// The permitted overhead in seconds, with room for a busy machine. The overhead is a graph's run
+/// time minus the time of its longest chain of commands. `cargo xtask bench timing` measures the
+/// real overhead.
 const EXCESS_MAX: u64 = 5;
 
 /// A test graph of shell commands that sleep. Each command writes its start time to the file

@@ -3,8 +3,8 @@
 
 use super::{answer, refused};
 
-/// A test case. It has the name of an mgmt example, YAML for resources like those in the example,
-/// and the expected error messages.
+/// A test case for one mgmt example: its name, YAML that imitates its resources, and the expected
+/// error messages.
 struct Row {
     file: &'static str,
     resources: &'static str,

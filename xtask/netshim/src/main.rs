@@ -1,7 +1,7 @@
-//! `netshim TABLE CHAIN MS JITTER SECONDS` delays all packets in a chain of the packet filter by
-//! `MS` milliseconds, plus or minus `JITTER`. It ends after `SECONDS`, or never if `SECONDS` is 0.
-//! If the kernel has no `netem`, `cargo xtask cluster delay` runs this program in the network
-//! namespace of a node.
+//! `netshim TABLE CHAIN MS JITTER SECONDS` delays all packets that pass through an nftables chain.
+//! The delay is `MS` milliseconds, plus or minus `JITTER`. The program ends after `SECONDS`, or
+//! never if `SECONDS` is 0. If the kernel has no `netem`, `cargo xtask cluster delay` runs this
+//! program in the network namespace of a node.
 //!
 //! The packets stay in a kernel queue of limited size, and this program handles only their IDs.
 //! When the program ends for any reason, packets pass without delay. The program prints `ready`

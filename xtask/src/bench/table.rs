@@ -28,8 +28,8 @@ pub(super) struct Row {
     pub(super) also: String,
 }
 
-/// The performance target for one measurement. `most` is the highest acceptable result on the
-/// reference machine. `ratio` is the highest acceptable ratio of the result to the baseline.
+/// The performance target for one measurement. On the reference machine, the result must not exceed
+/// `most`. If `ratio` is set, the result must also not exceed `ratio` times the baseline.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Goal {
     name: &'static str,

@@ -1,6 +1,6 @@
-//! Runs graphs whose steps do nothing but sleep. Measures the time by which each run exceeds the
-//! graph's critical path. The graphs are chains, diamonds and fans from the examples of the mgmt
-//! project, with shorter sleep times.
+//! Runs graphs whose steps do nothing but sleep. Measures how much longer each graph runs than its
+//! critical path (its longest chain of sleeps). The graphs are chains, diamonds and fans from the
+//! examples of the mgmt project, with shorter sleep times.
 
 use std::fs;
 use std::path::Path;
@@ -11,8 +11,8 @@ use anyhow::{Context, bail};
 
 use super::table::Spread;
 
-/// The usual sleep time of a command in the benchmark's graphs. The graphs come from the examples
-/// of the mgmt project, and this shorter time replaces their ten-second sleeps.
+/// The usual sleep time of a command in the benchmark's graphs. The graphs come from mgmt's
+/// examples, where these commands sleep for ten seconds.
 const SLEEP: Duration = Duration::from_millis(500);
 /// The goal for the overhead, which is the run time of a graph minus its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
@@ -27,8 +27,7 @@ struct Timing {
     edges: &'static [(&'static str, &'static str)],
     /// Whether a semaphore lets only one step run at a time.
     lock: bool,
-    /// The total sleep time along the graph's critical path, as a multiple of the usual sleep time
-    /// of one command ([`SLEEP`], 500 ms).
+    /// The length of the graph's critical path, in units of [`SLEEP`]: 3.0 means 1.5 s.
     path: f64,
 }
 

@@ -58,8 +58,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // The default folder is always accepted, because only the toolkit writes to it. An interrupted
-    // build can leave files there that `replaceable` would mistake for the user's files.
+    // Skip this check for the default folder, to which only the toolkit writes. After an
+    // interrupted build, the check could wrongly reject that folder.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \
@@ -101,8 +101,8 @@ fn replaceable(out: &Path) -> bool {
 /// Compiles xtask again with the feature `book`, which includes mdBook. Then runs `book build` with
 /// the new binary.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
-    // Build with `--workspace`, as all other builds do. Cargo then selects the same library
-    // features as in those builds, and does not recompile the libraries.
+    // Pass `--workspace`, like the toolkit's other builds. The dependencies then get the same
+    // features, so cargo does not have to compile them again.
     let mut cargo = paths::cargo();
     cargo.args(["build", "--quiet", "--workspace", "--bin", "xtask", "--features", "xtask/book"]);
     cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
@@ -250,8 +250,8 @@ fn protocol() -> anyhow::Result<()> {
 fn protocol() -> anyhow::Result<()> {
     use mdbook_preprocessor::Preprocessor as _;
     let (context, book) = mdbook_preprocessor::parse_input(std::io::stdin())?;
-    // Use the folder that mdBook reports. The book may have any name, and the working directory may
-    // be anywhere.
+    // Get the book's folder from mdBook. Do not guess it: the folder can have any name, and mdBook
+    // can run in any directory.
     let library = Library::at(&context.root)?;
     let texts = super::pages::render_all(&library)?;
     let book = with_mdbook::Recorded { texts }.run(&context, book)?;
@@ -269,15 +269,15 @@ mod with_mdbook {
     use mdbook_preprocessor::errors::Result;
     use mdbook_preprocessor::{Preprocessor, PreprocessorContext};
 
-    /// An mdBook preprocessor that replaces each page's text with a version that includes the
-    /// recorded output. The field `texts` maps each page's source path to that version.
+    /// An mdBook preprocessor that adds the recorded output to the pages. It replaces each page
+    /// with its finished text from `texts`, where the key is the page's source path.
     pub(super) struct Recorded {
         pub(super) texts: BTreeMap<String, String>,
     }
 
     impl Preprocessor for Recorded {
-        // Use the same name as in book.toml, so that this preprocessor replaces the external
-        // command that is configured there.
+        // book.toml configures an external preprocessor with this name. Because the names are
+        // equal, mdBook runs this code instead of the external command.
         fn name(&self) -> &str {
             "quorate"
         }

@@ -225,8 +225,8 @@ impl Library {
         }
     }
 
-    /// Whether the book has its own redaction rules. Unused rules are reported only for such a
-    /// book.
+    /// Whether the book has its own redaction rules. If it borrows quorate's rules instead, unused
+    /// rules are not reported.
     pub(crate) fn has_rules(&self) -> bool {
         self.root.join(self.inside("redactions.toml")).is_file()
     }
@@ -298,9 +298,9 @@ fn head(root: &Path) -> Option<String> {
 /// Returns the name under which the output of a page is recorded. Normally the name comes from the
 /// page's path below `src`: `a/intro.md` gives `a-intro`.
 ///
-/// A page can include other files. The parameter `first` is the file that supplies the page's first
-/// line. If that file is `examples/NAME/README.md`, the result is `NAME`. The page and the example
-/// then share one recording.
+/// If the page starts with an `{{#include}}` of `examples/NAME/README.md`, the name is `NAME`. The
+/// page and the example then share one recording. `first` is the path of the file that the page's
+/// first line comes from.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

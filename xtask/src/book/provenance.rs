@@ -34,7 +34,7 @@ pub(crate) struct Stamp {
     pub(crate) started: String,
     /// When the run ended, in UTC.
     pub(crate) ended: String,
-    /// One digest over the stored output of all chapters, as it was when the verification began.
+    /// A digest of the recorded output of all chapters, computed at the start of the verification.
     pub(crate) records: String,
     /// Versions of the agent, etcd, busybox, the kernel and the container engine.
     pub(crate) versions: BTreeMap<String, String>,
@@ -60,8 +60,8 @@ pub(crate) struct Stamp {
 const PROGRAMS: [(&str, &str, &str); 3] = [
     ("agent", FIND_AGENT, VERSION),
     ("etcd", "\"$(command -v etcd)\"", "etcd --version | head -n 1"),
-    // This path is passed to `sha256sum`, which is part of busybox in the nodes. For that process,
-    // `/proc/self/exe` is the busybox binary.
+    // In the nodes, `sha256sum` is a busybox applet. So `sha256sum /proc/self/exe` hashes the
+    // busybox binary.
     ("busybox", "/proc/self/exe", "busybox | head -n 1"),
 ];
 

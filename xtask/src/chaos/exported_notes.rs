@@ -31,8 +31,8 @@ collect:
     )
 }
 
-/// The text of the note that each node exports. It is unique to a schedule's seed and to a phase of
-/// the test. The parameter `when` names the phase: "before" or "after" the faults.
+/// The content of the file that each node exports, such as `note before seed 7.` for seed 7. The
+/// parameter `when` says whether the export happens "before" or "after" the faults.
 pub(super) fn text(when: &str, seed: u64) -> String {
     format!("note {when} seed {seed}.")
 }

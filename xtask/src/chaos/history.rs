@@ -65,18 +65,19 @@ impl Op {
 pub(super) struct Verdict {
     /// Acknowledged writes that are missing in the store, as `writer/number`.
     pub(super) lost: Vec<String>,
-    /// Counter values that reveal a repeated or lost increment. A value is listed if two
-    /// acknowledged increments both wrote it, or if it is higher than the final counter.
+    /// Counter values that reveal a lost or repeated increment. Either two acknowledged increments
+    /// wrote the same value, or an acknowledged value is higher than the counter at the end of the
+    /// test.
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
-    /// How many different cluster IDs the responses contained, minus one. Any value above 0 means
-    /// that more than one cluster answered.
+    /// The number of extra clusters that answered. It is 0 if all responses had the same cluster
+    /// ID.
     pub(super) clusters: usize,
     /// The Raft terms in which more than one leader was elected.
     pub(super) split: Vec<u64>,
-    /// Kinds of events that are missing from the history. A missing kind is a failure, because the
-    /// checks for that kind had nothing to examine.
+    /// Lists "writes", "reads" or "elections" if the test recorded none of them. This is a failure,
+    /// because some checks then had nothing to examine.
     pub(super) unseen: Vec<&'static str>,
 }
 

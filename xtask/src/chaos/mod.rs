@@ -301,8 +301,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let (refused, mut attempts) = trouble(cluster, start, events, &mut requests).await?;
     tokio::time::sleep_until(start + args.over).await;
     if args.tls {
-        // Heal the network first, because new nodes need a token, and creating a token needs a
-        // quorum.
+        // Remove the network faults first, to restore the quorum. Without a quorum, the cluster
+        // cannot create join tokens for new nodes.
         must(cluster, &["heal"]).await?;
         // Start all stopped nodes, because `up` below fails if a node has exited. Ignore the exit
         // code: `start` fails if no node is stopped.
@@ -310,7 +310,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
         // Resume all nodes, because a deploy or rollback cannot finish while its node is paused.
         verb(cluster, &["unpause", "--all"]).await?;
     }
-    // Wait for all deploys and rollbacks, so that none of them replaces the final deploy.
+    // Wait for the deploys and rollbacks that are still running. Otherwise, one of them could
+    // overwrite the final deploy below.
     for request in requests.join_all().await {
         request?;
     }
@@ -319,8 +320,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // The command `cluster up` restores the cluster. With TLS, it also deploys a directory. A
-    // deploy needs a healthy cluster, so with TLS the command must wait for the cluster to recover.
+    // Restore the cluster with `cluster up`. With TLS, that command also deploys a directory. It
+    // then needs `--wait`, because a deploy works only on a healthy cluster.
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
@@ -378,8 +379,8 @@ async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Res
 /// Runs each event at its scheduled time. Returns two lists: the network faults that this machine
 /// does not support, and the attempted deploys.
 ///
-/// Deploys and rollbacks run as background tasks in `requests`. Without a quorum they wait for the
-/// store, and this wait must not delay the next event.
+/// Deploys and rollbacks can block while the cluster has no quorum. They therefore run as
+/// background tasks in `requests`, so that the next event starts on time.
 async fn trouble(
     cluster: &str,
     start: tokio::time::Instant,

@@ -21,8 +21,7 @@ const WRONG: usize = 3;
 pub(super) struct Build {
     /// The commit that was checked out.
     pub(super) commit: String,
-    /// Whether the tested programs were built from the commit in the field `commit`, without local
-    /// changes.
+    /// Whether the tested programs were built from a clean checkout of `commit`.
     pub(super) exact: bool,
     /// The digest of the contents of the nodes' image.
     pub(super) image: String,
@@ -74,8 +73,9 @@ pub(super) struct Row {
     pub(super) elections: usize,
     /// Number of acknowledged writes that were lost.
     pub(super) lost: usize,
-    /// Number of errors in the clients' shared counter. A value counts as an error if two
-    /// acknowledged increments both wrote it, or if it is higher than the final counter.
+    /// Number of errors in the counter that the clients increment. It is an error if two
+    /// acknowledged increments wrote the same value. It is also an error if an acknowledged value
+    /// is higher than the counter at the end of the test.
     pub(super) twice: usize,
     /// Number of responses that returned older data than an earlier response.
     pub(super) stale: usize,

@@ -17,8 +17,8 @@ pub(super) fn took(took: Option<Duration>) -> String {
     took.map_or("never".to_owned(), |took| format!("{:.1} s", took.as_secs_f64()))
 }
 
-/// Formats the results in `rows` as a page of the book. If a schedule failed and was then run
-/// again, `rows` has its newest result, and the parameter `before` has the failure.
+/// Formats the results in `rows` as a page of the book. `rows` has the newest result of each
+/// schedule. `before` has the earlier, failed runs of the same schedules.
 pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
     let fine = rows.iter().filter(|row| row.fine).count();

@@ -209,17 +209,16 @@ struct World {
     nodes: Vec<Fate>,
     cut: bool,
     /// Whether packet loss, a delay or a rate limit is active. A schedule has only one such fault
-    /// at a time. The toolkit verifies each fault with probes to the other nodes, and a second
-    /// fault would disturb these probes.
+    /// at a time. The toolkit measures the effect of each new fault, and a second fault would
+    /// distort that measurement.
     bad: bool,
-    /// Whether the cluster might have a single voter. Set when the schedule resizes the cluster to
-    /// one voter. The flag stays set even after a resize to more voters, because that resize could
-    /// fail. The schedule is planned in advance, so it cannot know the result.
+    /// Whether the cluster might have a single voter. This becomes true when the schedule resizes
+    /// the cluster to one voter. It never becomes false again: the schedule is planned in advance,
+    /// so it cannot know whether a later resize will succeed.
     alone: bool,
-    /// Whether the cluster uses TLS and join tokens (`--tls`). This has two effects on the
-    /// schedule. A node joins only while no fault is active, because creating its token needs a
-    /// quorum. And the schedule can contain deploys and rollbacks, which the test runs only with
-    /// TLS.
+    /// Whether the cluster uses TLS and join tokens (`--tls`). If so, the schedule can contain
+    /// deploys and rollbacks. Also, nodes then join only while no fault is active, because creating
+    /// a token needs a quorum.
     tokens: bool,
     /// Number of deployed directories.
     deploys: u32,
@@ -247,10 +246,9 @@ impl World {
         }
     }
 
-    /// Lists the actions that can come next. While two or more faults are active, the list has only
-    /// a one-in-four chance of including further node or network faults. A power failure of all
-    /// nodes is exempt from this rule. If faults piled up, the cluster would stop answering, and
-    /// the test would have no responses to check.
+    /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
+    /// leave no responses to check. So if at least two faults are active, three out of four calls
+    /// offer no new node or network fault. A power failure of all nodes is still possible.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));
@@ -271,8 +269,8 @@ impl World {
             one(&up, Action::Stop);
             one(&up, Action::Pause);
             // A node must reach the other nodes to leave, so it leaves only while no fault is
-            // active. No node leaves if the cluster might have a single voter (`alone`). The
-            // leaving node could be that voter, and hold the only copy of the data.
+            // active. If the cluster might have only one voter (`alone`), no node leaves, because
+            // that could remove the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

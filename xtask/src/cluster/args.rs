@@ -124,8 +124,8 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters that were left behind when a command was killed
     Gc {
-        /// If a cluster may still be in use (for example from another machine), remove it only if
-        /// it is at least this old
+        /// Minimum age for removing a cluster that may still be in use, for example by another
+        /// machine
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -191,8 +191,8 @@ impl Shape {
         self.of_image(cluster, (&image.tag, &image.key))
     }
 
-    /// Builds the settings of the requested cluster. `tag` and `key` (a digest of the image's
-    /// inputs) identify the nodes' image.
+    /// Builds the settings of the requested cluster. `tag` is the tag of the nodes' image, and
+    /// `key` is a digest of that image's build inputs.
     fn of_image(&self, cluster: &str, (tag, key): (&str, &str)) -> Wanted {
         Wanted {
             cluster: cluster.to_owned(),

@@ -88,8 +88,8 @@ pub(super) fn warn() {
 /// this function.
 ///
 /// # Errors
-/// Fails if the chosen engine is unavailable. [`Choice::Auto`] fails only if the container engine
-/// is unreachable and the local engine has neither a cluster nor an image.
+/// Fails if the chosen engine is unavailable. With [`Choice::Auto`], an unreachable container
+/// engine is ignored if the local engine (plain processes) has a cluster or an image.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

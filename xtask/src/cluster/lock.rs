@@ -32,8 +32,8 @@ pub(crate) fn owned(owner: &Owner) -> Owned {
     }
 }
 
-/// Identifies the current boot and the pid namespace, because a pid is unique only within one boot
-/// and one namespace.
+/// Returns the kernel's boot ID and the ID of this pid namespace. Pids can be compared only if both
+/// IDs are equal.
 fn place() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
@@ -91,9 +91,9 @@ pub(crate) fn lock(cluster: &str) -> anyhow::Result<Lock> {
     Ok(Lock { _file: file })
 }
 
-/// Waits for the lock that lets one process at a time choose a cluster's subnet and ports. The
-/// chosen ports are not bound until the nodes start. So without this lock, two processes could
-/// choose the same free ports.
+/// Takes the lock for choosing a cluster's subnet and ports, and waits if another process holds it.
+/// Without this lock, two processes could choose the same ports, because the ports look free until
+/// the nodes start.
 ///
 /// # Errors
 /// The lock file cannot be created.

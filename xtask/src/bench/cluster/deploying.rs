@@ -30,8 +30,8 @@ const MANY: usize = 300;
 const QUIET: Duration = Duration::from_secs(2);
 /// The key prefixes for deploy data and for deploy records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
-/// The keys for the baseline measurement, in which a deploy's data is written directly to etcd.
-/// They correspond to the two prefixes in [`KEYS`].
+/// The etcd keys to which the baseline measurement writes a copy of a deploy: one for its data, and
+/// one for its record.
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
 /// A directory to deploy. Each agent copies the deployed files into its working directory.
@@ -92,7 +92,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         let mut site = Site::new(&bench.fresh()?, SMALL)?;
         deploy(bench, &hosts, &site)?;
         let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
-        // Agents start to apply a deploy as soon as its record is stored.
+        // Watch for the deploy's record in etcd. Its arrival marks the time at which the agents can
+        // start to apply the deploy.
         let records = watch(&member, KEYS[1], KEYS[1])?;
         let (mut stored, mut ended) = (Vec::new(), Vec::new());
         let (agents, least) = bench.both(
@@ -171,9 +172,9 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
 /// sends the current time to the returned channel.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // The events are encoded in base64, so search for the encoded form of the parameter `key`.
-    // Base64 encodes groups of three bytes. Leave out an incomplete last group, because its
-    // encoding depends on the bytes that follow in the event.
+    // etcd sends keys in base64, so search for the base64 form of `key`. First shorten `key` to a
+    // multiple of three bytes. Otherwise, its last base64 digits would not match a longer key that
+    // starts with `key`.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {
@@ -186,9 +187,9 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Measures how fast etcd alone can deliver a deploy, as a baseline for the agents. Copies the
-/// newest deploy's two values (data and record) to the keys in [`PLAIN`], with one request each.
-/// Returns the time until all `watches` have received the second write.
+/// Measures how fast etcd alone can deliver a deploy, as a baseline for the agents. Reads the
+/// newest deploy from etcd. Then writes first its data and then its record to the keys in
+/// [`PLAIN`]. Returns the time until all `watches` have received the record.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {
         let found = member.ask("/v3/kv/range", &range(prefix), FAILED)?;

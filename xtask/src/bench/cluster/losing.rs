@@ -97,7 +97,7 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until every member would still know all voters after a restart.
+/// Makes sure that every member has saved the list of voters, so that the list survives a restart.
 ///
 /// A change of the voters is an entry in etcd's log. On restart, etcd applies the log only up to
 /// its saved commit index. etcd saves the commit index only when it writes a later entry. This
@@ -134,8 +134,8 @@ fn back(
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 
-/// Measures how long it takes to form a cluster, to grow it, and to replace a killed leader. Unlike
-/// in the other measurements, etcd uses a short heartbeat interval and a short election timeout.
+/// Measures how long it takes to form a cluster, to grow it, and to replace a killed leader. Only
+/// this benchmark runs etcd with a short heartbeat interval and a short election timeout.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
     forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;

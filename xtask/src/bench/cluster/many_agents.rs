@@ -22,8 +22,8 @@ const APART: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_secs(30);
 /// Time limit for all agents to claim their host names in the store.
 const CLAIMED: Duration = Duration::from_secs(120);
-/// How long to wait for the lease on a dead agent's host name to expire. This is more than twice
-/// the duration of the lease.
+/// How long to wait until the store releases the host name of a dead agent. This is more than twice
+/// the duration of the agent's lease.
 const ENDED: Duration = Duration::from_secs(30);
 /// The key prefix in the store under which agents claim their host names.
 const CLAIMS: &str = "/quorate/1/host/";
@@ -31,8 +31,8 @@ const CLAIMS: &str = "/quorate/1/host/";
 /// The kernel file that holds the maximum number of inotify instances per user. Each agent uses one
 /// instance.
 const INSTANCES: &str = "/proc/sys/fs/inotify/max_user_instances";
-/// The number of agents per user ID. It applies when the benchmark spreads the agents over several
-/// users to stay within the per-user inotify limit.
+/// How many agents share one user ID. The benchmark uses several user IDs if a single user would
+/// exceed the inotify limit.
 const OF_A_USER: usize = 100;
 /// The first user ID to use if the agents run as several users. Most systems have no account with
 /// this ID.

@@ -22,8 +22,8 @@ const HISTORY: &str = "/quorate/1/history/";
 const KEPT: usize = 200;
 /// Permitted growth of memory, in percent.
 const FLAT: u64 = 10;
-/// Permitted increase in the number of open files. The count may include files that are open only
-/// briefly, such as connections to a restarted host.
+/// Permitted increase in the number of open files. A small increase need not be a leak: some files
+/// are open only briefly, such as connections to a restarted host.
 const PASSING: usize = 4;
 
 /// A fault of a host. Each fault is repaired before the next fault starts.
@@ -38,9 +38,9 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Leave, Fault::Stop, Fault::Freeze];
-/// Minimum time between two kills of etcd. Once etcd has exited five times, its agent waits a long
-/// time before restarting it. The agent resets the count of exits only after etcd has been healthy
-/// for a minute.
+/// Minimum time between two kills of etcd. An agent counts the exits of its etcd, and after five
+/// exits it delays the restart for a long time. This interval lets etcd stay healthy for a minute,
+/// which resets the count.
 const ETCD_EVERY: Duration = Duration::from_secs(90);
 
 /// Runs the cluster; fails if memory, open files or history grew.

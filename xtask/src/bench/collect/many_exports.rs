@@ -86,9 +86,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // Publishing may cause several watch events, and is complete when the last event arrives.
-        // The channel `closed` holds the arrival time of each event. Read all these times, and keep
-        // the last.
+        // The agent may publish in several steps. The channel `closed` reports the time of each
+        // step. Use the last time, because only then are all exports published.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }
@@ -103,8 +102,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         while closed.try_recv().is_ok() {}
         let again = rank(&restarts(&mut agent, count)?, 50)?;
         std::thread::sleep(Duration::from_secs(2));
-        // A restarted agent writes new records about its presence and progress to the store, but it
-        // must not write its exports again.
+        // Count how often the agent published its exports during the restarts. The count must be 0.
+        // Other writes, such as the agent's progress reports, are not counted.
         let written = closed.try_iter().count();
         agent.stop()?;
         let start = rank(&start(bench, &members, &folder)?, 50)?;

@@ -67,8 +67,8 @@ impl Members {
         self.by_method("grpc_server_msg_received_total")
     }
 
-    /// Sums a metric over all members. If the metric has a method label, each method has its own
-    /// sum.
+    /// Sums a metric over all members. If the metric has a `grpc_method` label, returns one sum per
+    /// gRPC method.
     fn by_method(&self, name: &str) -> anyhow::Result<BTreeMap<String, f64>> {
         let mut sums = BTreeMap::new();
         for at in 0..MEMBERS {

@@ -93,7 +93,7 @@ pub(super) fn run(
     outcome
 }
 
-/// The time that each host took in each round.
+/// How long each host took to receive a change. There is one list of times per round.
 #[derive(Default)]
 struct HostTimes(Vec<Vec<Duration>>);
 
@@ -144,8 +144,8 @@ impl Bench {
     }
 
     /// Adds latency rows to the table. The first two rows are p50 and p99 over all hosts and
-    /// rounds. With several hosts (`n` above 1), a third row takes the slowest host of each round,
-    /// and shows the median of these times. `limit` is the baseline, measured with one plain watch
+    /// rounds. If there are several hosts (`n` > 1), a third row shows how long the slowest host
+    /// took, as the median over all rounds. `limit` is the baseline, measured with one plain watch
     /// per host.
     fn add_times(
         &mut self,

@@ -1,6 +1,6 @@
 //! Simulated hosts, which exist only as keys in the store. This module writes the same records that
-//! a real agent would write. It duplicates their format because the toolkit never links the agent's
-//! library.
+//! a real agent would write. The record format is duplicated here, because xtask does not depend on
+//! the `quorate` crate.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};

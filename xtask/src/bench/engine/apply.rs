@@ -17,7 +17,8 @@ use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, exponent, ms};
 
 /// The number of files in a small and in a large workload. The benchmark counts the agent's system
-/// calls for both with `strace`, and derives the calls per file from the difference.
+/// calls in each workload with `strace`. The difference between the two counts shows how many calls
+/// one file needs.
 const CALLS: [usize; 2] = [500, 2500];
 /// How long a tool may take to write its files in the start-up scenario (S6).
 const FIRST: Duration = Duration::from_secs(60);
@@ -92,7 +93,8 @@ fn both(plan: &Plan, tool: &Tool, shape: Shape, n: usize) -> anyhow::Result<[Fig
     Ok(figures)
 }
 
-/// The median results of [`both`] over several rounds, for each tool and for the baseline.
+/// The results of the first run and of the run without changes, for each tool and for the baseline.
+/// Each result is the median of several rounds.
 struct Rounds {
     /// For each measured tool, the figures of its first run and of its run without changes. Quorate
     /// comes first, followed by the tools that it is compared with.

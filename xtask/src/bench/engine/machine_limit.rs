@@ -1,5 +1,5 @@
-//! The baseline for the engine benchmarks. It does only the unavoidable work, on one thread. In the
-//! result table, the baseline appears as the machine's limit.
+//! The baseline for the engine benchmarks. It does only the unavoidable work, on one thread. The
+//! result table shows the baseline in the column `limit`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};

@@ -16,15 +16,15 @@ use crate::bench::table::Row;
 use crate::processes::agent::{Agent, replace};
 use crate::processes::{Process, free_port};
 
-/// Time limit for the agent to write a new test value to its file, counted from when the value is
-/// sent.
+/// After a test value is sent, the agent must write it to a file within this time.
 const LOST: Duration = Duration::from_secs(5);
 /// How long agents may take to find each other and to converge.
 const REST: Duration = Duration::from_secs(120);
 /// Pause before the next value is sent, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(50);
 
-/// The file into which the agent writes each test value that it receives, and the file's folder.
+/// The output file of the benchmark, and its folder. The agent writes each received value to this
+/// file.
 struct Received {
     folder: PathBuf,
     file: PathBuf,

@@ -41,8 +41,8 @@ impl Row {
 pub(super) fn timed(command: &[OsString], log: &Path) -> anyhow::Result<Figure> {
     let output = File::create(log).context("cannot write a log")?;
     let peak = log.with_extension("peak");
-    // Start the command through a small wrapper program. If this process forked the command
-    // directly, the command's peak memory would include the memory of this process.
+    // Start the command through the small program `time`. If xtask forked the command directly,
+    // xtask's own memory would count towards the command's peak memory.
     let wrapper = Path::new("/usr/bin/time");
     let mut words = Vec::new();
     if wrapper.is_file() {

@@ -39,8 +39,8 @@ impl Shape {
     }
 }
 
-/// Four reproducible pseudo-random numbers below `bound` (Weyl sequence, then a multiplicative
-/// mix).
+/// Returns four pseudo-random numbers below `bound`. The same `bound` always gives the same
+/// numbers.
 fn draw(bound: usize) -> [usize; 4] {
     std::array::from_fn(|k| {
         let seed = (bound * 4 + k + 1) as u64;

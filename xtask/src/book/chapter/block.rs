@@ -11,8 +11,8 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. If the page begins by
-    /// including `examples/NAME/README.md`, the name is `NAME`. The file with the chapter's
+    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. A page that starts with an
+    /// `{{#include}}` of `examples/NAME/README.md` is named `NAME`. The file with the chapter's
     /// recorded output has the same name.
     pub(crate) name: String,
     /// The settings from the chapter's header, such as its nodes and its time limit.
@@ -178,8 +178,8 @@ pub(crate) const SECOND: &str = "stderr:";
 /// One command with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// The command, with continuation lines joined by newlines. Empty in a block with the attribute
-    /// `stop`, because such a block just ends a background command.
+    /// The command, with continuation lines joined by newlines. A `stop` block only ends a
+    /// background process, so its command is empty.
     pub(crate) command: String,
     /// The line index of the command.
     pub(crate) line: usize,

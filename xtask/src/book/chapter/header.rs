@@ -31,8 +31,7 @@ pub(crate) enum Agents {
 }
 
 impl Agents {
-    /// Converts this value to the equivalent [`Agent`], the type that is used when the nodes are
-    /// created.
+    /// Converts this chapter setting to the matching node setting, [`Agent`].
     pub(crate) fn of_node(self) -> Agent {
         match self {
             Agents::Running => Agent::Running,

@@ -27,8 +27,8 @@ const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 const PHONE: (u32, u32) = (390, 844);
 /// The size of the browser window on a desktop computer.
 const DESK: (u32, u32) = (1440, 900);
-/// The combinations of size and colour scheme in which each page is opened. Each dark entry is
-/// compared with the light entry directly before it.
+/// The combinations of size and colour scheme in which each page is opened. The order matters: the
+/// layout of each dark view is compared with the light view before it.
 const VIEWS: [View; 4] = [
     View { name: "phone-light", size: PHONE, phone: true, dark: false },
     View { name: "phone-dark", size: PHONE, phone: true, dark: true },
@@ -150,8 +150,8 @@ fn search(
 /// Picks a search term that occurs only in recorded output. Searching for it shows whether the
 /// book's search index includes that output. Returns the term and the page that contains it.
 ///
-/// The term must appear in the recorded output of exactly one page, and in no Markdown source. Such
-/// terms exist because the Markdown often has a wildcard where the recording has the full output.
+/// The term must appear in the recorded output of exactly one page, and in no Markdown source. For
+/// example, the term can come from output that the Markdown abbreviates as `...`.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

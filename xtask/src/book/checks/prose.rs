@@ -49,9 +49,8 @@ impl Programs {
         parts.flat_map(verbs).collect()
     }
 
-    /// Checks one inline code span that refers to the agent or the toolkit. Returns the error
-    /// message if the span is wrong. The parameter `named` lists the subcommands that the page
-    /// mentions.
+    /// Checks the command or flag in one pair of backticks. Returns an error message if it is
+    /// wrong. The parameter `named` lists the subcommands that the page mentions.
     fn judge(&self, code: &str, named: &[Named<'_>]) -> Option<String> {
         for (name, program) in self.each() {
             let Some(rest) = code.strip_prefix(name).filter(|rest| starts(rest)) else { continue };
@@ -73,9 +72,8 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // The flag exists, but only on commands that this page does not mention. That is still
-            // an error. For example, a page describes `--wait` of one command, and that flag is
-            // later renamed. The page is then wrong, even if another command still has `--wait`.
+            // Some command has this flag, but the page does not mention that command. Report this,
+            // because the page may mean another command, whose flag has since been renamed.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -89,9 +87,8 @@ impl Programs {
     /// Detects a command that lacks the program name, such as `cluster size 3`. Returns the full
     /// form for the error message, here `quorate cluster size 3`.
     ///
-    /// Chapters must use the full form, because the program name marks the text as a command to
-    /// check. If short forms were allowed, nobody would notice when a renamed subcommand made them
-    /// wrong.
+    /// Chapters must include the program name, because this module recognises commands by that
+    /// name. Without it, an outdated command would go unnoticed.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);
@@ -113,8 +110,8 @@ fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     named.iter().find(verb).map(|one| one.command.clone())
 }
 
-/// Whether a program name such as `quorate` is a whole word, unlike in `quorate.service`. The
-/// parameter `rest` is the text after the name.
+/// Whether `rest`, the text after a program name, is empty or starts with a space. For example,
+/// this is true for `quorate run`, but false for `quorate.service`.
 fn starts(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with(' ')
 }

@@ -15,13 +15,14 @@ use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 /// wildcard.
 const WILDCARD: &str = "[..]";
 
-/// What a page displays for one code block. The check compares two values of this type: one that is
-/// expected, and one that was found on the page.
+/// What a page displays for one code block. The check compares an expected `Text` with the `Text`
+/// that it finds on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
     /// The anchor. `None` for files and hidden blocks.
     id: Option<String>,
-    /// The heading above the block. The expected heading may be a substring of the real heading.
+    /// The heading above the block. The check passes if the heading on the page contains the
+    /// expected text.
     place: String,
     /// The text that the block displays.
     text: String,
@@ -224,8 +225,8 @@ mod tests {
     /// three.
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
-    /// Renders every page of the book, but does not run mdBook on the result. mdBook is not needed
-    /// here: rendering turns the code blocks into HTML, which mdBook would not change.
+    /// Renders every page of the book, but does not run mdBook on the result. The tests look only
+    /// at the code blocks. These are already HTML, which mdBook would leave unchanged.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");

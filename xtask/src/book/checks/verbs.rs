@@ -62,8 +62,8 @@ impl Verbs {
         }
     }
 
-    /// Builds the tree from the output of `quorate completions bash`. That script is a state
-    /// machine with one state per subcommand, and lists the flags of each state.
+    /// Builds the tree from the output of `quorate completions bash`. That script has a `case`
+    /// branch for each subcommand, which lists the subcommand's flags.
     pub(crate) fn of_completions(text: &str) -> Verbs {
         let mut steps: Vec<(&str, &str, &str)> = Vec::new();
         let mut options = Options::default();
@@ -141,8 +141,9 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Searches all levels for a subcommand named `verb` that accepts `next` as a flag or
-    /// subcommand. Returns the names of the parent commands of `verb`.
+    /// Returns the parent commands of the subcommand `verb`, which can be at any depth. For
+    /// `snapshot restore`, the result is `["cluster"]`. The word `next` (here `restore`) must be a
+    /// subcommand or flag of `verb`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

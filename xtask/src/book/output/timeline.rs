@@ -1,9 +1,9 @@
 //! Draws a timeline that shows when each resource reached its current state. Each node has its own
-//! row, called a lane. The timeline also shows events: the times at which the chapter ran a `host`
-//! block.
+//! row, called a lane. The timeline also shows an event for each visible `host` block (a code block
+//! that runs outside the nodes).
 //!
-//! The picture shows the times of the recorded run. A comparison of two runs ignores the times. The
-//! nodes, resources, states and events must match.
+//! The picture shows the times of the recorded run. When a new run is compared with the recording,
+//! the times may differ. Only the nodes, resources, states and events must match.
 
 use std::fmt::Write as _;
 
@@ -89,8 +89,8 @@ fn read<'a>(lines: &'a [String], lanes: &[&str]) -> Vec<Drawn<'a>> {
     lines.iter().filter_map(drawn).collect()
 }
 
-/// Removes a prefix that all events share. Events are named after block IDs, which often start with
-/// the name of their chapter, as in `backup-save`.
+/// Shortens the event names by removing their common prefix, which is often the chapter's name. For
+/// example, `backup-save` and `backup-restore` become `save` and `restore`.
 fn shorten_event_names(drawn: &mut [Drawn<'_>]) {
     let mut events: Vec<_> = drawn.iter_mut().filter(|one| one.lane.is_none()).collect();
     let [first, _, ..] = &events[..] else { return };

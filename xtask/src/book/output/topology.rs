@@ -86,9 +86,9 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
     lines
 }
 
-/// Pairs of running nodes that report each other as unreachable. Ignores a node that gets no answer
-/// from any etcd member, including the member on that node. Such a node has a stopped etcd, which
-/// must not be drawn as a network partition.
+/// Finds network partitions: pairs of running nodes that report each other as unreachable. Skips a
+/// node that reaches no etcd member at all, not even its own. The cause is then a stopped etcd, not
+/// the network.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();
@@ -118,8 +118,9 @@ pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     plain(one) == plain(other)
 }
 
-/// Whether a recorded picture of the cluster (`then`) matches the current picture (`now`). Older
-/// recordings say `down` for a running node without an agent, so this difference is accepted.
+/// Whether a recorded picture of the cluster (`then`) matches the current picture (`now`). A
+/// running node without an agent also matches `down`, because older recordings use that word for
+/// it.
 pub(crate) fn fits(then: &[String], now: &[String]) -> bool {
     let older = |line: &String| match line.strip_suffix(State::NoAgent.word()) {
         Some(node) => format!("{node}{}", State::Down.word()),
@@ -184,8 +185,8 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     }
     for (index, node) in nodes.iter().enumerate() {
         let (x, y) = place(index);
-        // Put the role label on the outer side of the node, because the links are on the inner
-        // side.
+        // Put the role label above the nodes in the upper half of the picture, and below the
+        // others. This keeps it clear of the lines between the nodes.
         let side = if y <= CENTRE + 1.0 { -1.0 } else { 1.0 };
         let mut class = String::from("node");
         let (more, role) = match (node.state, node.leader) {

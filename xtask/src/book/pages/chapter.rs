@@ -11,8 +11,8 @@ use crate::book::records::{BlockRecord, ChapterRecord, FileRecord, StepRecord, c
 use crate::book::runner::redact::Rules;
 use crate::project::CHAPTER_HEADER;
 
-/// The text that a `provenance` block shows if the current commit and records have not been fully
-/// verified.
+/// The notice for readers if `book verify` has not checked the current version of the book. It
+/// appears in the `provenance` block.
 const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
      commit from which this book was built.\n\n";
 

@@ -6,8 +6,8 @@
 const TERMINAL: usize = 80;
 /// The maximum width of a table row that fits on a desktop screen, in characters.
 const ROW: usize = 90;
-/// The maximum hanging indent, in characters. If text starts further to the right, its continuation
-/// lines begin at the left margin instead.
+/// The maximum indentation of wrapped lines, in characters. A line that would need more indentation
+/// wraps to the left margin instead.
 const DEEPEST: usize = 60;
 /// The maximum hanging indent that fits on a phone's screen, in characters.
 const NEAR: usize = 18;
@@ -62,18 +62,17 @@ pub(super) fn is_help(command: &str) -> bool {
     command.split_whitespace().last().is_some_and(|word| ["-h", "--help"].contains(&word))
 }
 
-/// Guesses whether a help text was wrapped between `line` and `next`. This is assumed if the
-/// indentation matches, and the first word of `next` would not have fitted on `line`.
+/// Guesses whether `next` continues `line` in a wrapped help text. It does if it is indented like
+/// the paragraph, and its first word would not have fitted on `line`.
 ///
 /// The parameter `first` is the first line of the paragraph, such as `--flag  Description`. The
 /// parameter `start` is the offset at which the description begins in that line.
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
-    // In a list of example commands, a wrapped line has the same indentation as a new example. So
-    // look for two other signs that `next` is a new example. It may contain two spaces in a row, as
-    // between a command and its description. Or it may start with the same word as `first`, which
-    // is the program name.
+    // In a list of example commands, all lines have the same indentation. There, `next` counts as a
+    // new example if it starts with the program name (the first word of `first`). It also counts as
+    // new if it contains a double space, which separates a command from its description.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

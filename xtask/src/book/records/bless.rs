@@ -66,9 +66,8 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
-            // The expected and the actual line differ at most in their spacing. Take the actual
-            // line, so that tables stay aligned. A change in another row may have changed the
-            // column widths.
+            // The expected and the actual line differ at most in their spacing. Use the actual
+            // line: if it is a table row, the column widths may have changed.
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
@@ -100,7 +99,7 @@ pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
 }
 
 /// Merges the output of a run into the chapter's old recorded output. A block keeps its old
-/// recording if the block was not run, or if [`still_good`] accepts that recording.
+/// recording if the block was not run, or if the recording is still valid (see [`still_good`]).
 pub(crate) fn record(
     chapter: &Chapter,
     seen: &BTreeMap<usize, Seen>,
@@ -134,8 +133,8 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// A new or edited block that can run gets a digest only if it ran this time. Until it has run,
-/// later checks therefore keep reporting the block as changed.
+/// Leaves out a new or edited block that still has to run. Without a saved digest, that block is
+/// reported as changed until it has run.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {

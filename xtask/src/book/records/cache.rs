@@ -20,9 +20,8 @@ const FILE: &str = "cache.json";
 /// An environment variable that identifies one run of `cargo xtask test`. That command sets the
 /// variable for the `xtask` commands that it starts.
 ///
-/// A test run first checks the projects in `examples/`, and then the book, which includes the same
-/// examples as chapters. With this variable, `book verify` can skip the examples that already
-/// passed in the same run.
+/// `cargo xtask test` checks the projects in `examples/` first. The book contains the same examples
+/// as chapters. This variable lets `book verify` skip the examples that have just passed.
 pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
 
 /// The results of chapters, by name.
@@ -55,8 +54,8 @@ pub(crate) struct Around {
     pub(crate) toolkit: String,
 }
 
-/// The digest of everything that a chapter depends on. `inputs` has the path and the digest of each
-/// file that is used in a `host` block.
+/// The digest of everything that a chapter depends on. `inputs` lists the local files that the
+/// chapter's `cargo xtask` commands use, as a map from path to digest.
 pub(crate) fn key(
     chapter: &Chapter,
     files: &BTreeMap<String, FileRecord>,
@@ -75,9 +74,9 @@ pub(crate) fn key(
 }
 
 impl Cache {
-    /// Reads the cache file, or returns an empty cache if that fails. In CI, the file is used only
-    /// if the current run of `cargo xtask test` wrote it. One run therefore never relies on the
-    /// results of another.
+    /// Reads the cache file, or returns an empty cache if that fails. CI must not rely on results
+    /// from earlier runs. So in CI, the file is used only if the current run of `cargo xtask test`
+    /// wrote it.
     pub(crate) fn load(folder: &Path) -> Cache {
         let test_run = std::env::var(TEST_RUN).ok();
         let text = fs::read_to_string(folder.join(FILE)).unwrap_or_default();

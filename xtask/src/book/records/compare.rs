@@ -32,8 +32,9 @@ pub(crate) struct Drift {
     pub(crate) at: At,
     /// The name of the block or file.
     pub(crate) label: String,
-    /// The text after the label in the report's first line, such as "has no record". If a block has
-    /// just run and failed, the text says where it ran, how it ended and how long it took.
+    /// A short description of the mismatch, such as "has no record". It is printed after `label`.
+    /// For a block that has just failed, it says where the block ran, how it ended and how long it
+    /// took.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,
@@ -192,8 +193,8 @@ fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
 }
 
-/// Reports code blocks that were added, edited or removed since the recording. Does not report an
-/// added or edited block that is already listed in the parameter `reported`.
+/// Reports code blocks that were added, edited or removed since the recording. Skips added or
+/// edited blocks that are already in `reported`.
 ///
 /// No other check notices edits to:
 /// - a hidden block,

@@ -104,8 +104,8 @@ impl<'a> Spot<'a> {
         &record.steps[self.step].lines
     }
 
-    /// Returns a `Spot` for each non-blank line of this step's expected output. Returns nothing
-    /// unless that output is compared exactly and is free of wildcards.
+    /// Returns a `Spot` for each non-blank line of this step's expected output. The list is empty
+    /// if the output has wildcards, or if it is not compared line by line.
     fn literal(self) -> Vec<Spot<'a>> {
         let plain = |line: &String| line != "..." && !line.contains("[..]") && !line.contains("{{");
         let exact = self.console().how == Match::Exact && self.step().expected == self.got();
@@ -211,8 +211,8 @@ fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("rule {wanted}")
 }
 
-/// Replaces a wildcard in a chapter's expected output with plain text. Both a build and a run of
-/// the edited chapter must report a difference.
+/// Replaces a wildcard in a chapter's expected output with plain text. The edit must be reported
+/// both when the book is built and when the chapter runs.
 fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let (clean, at) = (spot.clean, spot.step().first + spot.line);
@@ -247,8 +247,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     let marked = regex::Regex::new(r"\[[A-Z]+[0-9]*\]").expect("an expression");
     let holds = |spot: &Spot<'_>| {
         marked.find(&spot.got()[spot.line]).is_some_and(|found| {
-            // The function `rule` turns a placeholder such as `[ID1]` into `[OTHERID1]`. It inserts
-            // `OTHER` after the line's first `[`, so that bracket must belong to the placeholder.
+            // Use only lines whose first `[` opens a placeholder. The function `rule` edits that
+            // bracket, and turns `[ID1]` into `[OTHERID1]`.
             spot.got()[spot.line].find('[') == Some(found.start())
         })
     };
@@ -350,8 +350,8 @@ mod afterwards {
         format!("a capital {}", drift.at)
     }
 
-    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. This simulates a run in which
-    /// two equal values became different, or two different values became equal.
+    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. Equal values share a number.
+    /// So this simulates a command that prints a different ID than the chapter expects.
     pub(crate) fn relation(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let numbered = regex::Regex::new(r"\[[A-Z]+1\]").expect("an expression");
         let has = |spot: &&Spot<'_>| numbered.is_match(&spot.got()[spot.line]);

@@ -58,7 +58,8 @@ fn kept() -> Vec<Kept> {
     library.pages().expect("the book is read").into_iter().map(one).collect()
 }
 
-/// The tests edit a sample of the book's code blocks, one in 23, because reading a chapter is slow.
+/// The tests edit only one in 23 of the book's code blocks, because parsing the chapter after each
+/// edit is slow.
 const STEP: usize = 23;
 
 #[test]

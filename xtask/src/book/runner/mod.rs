@@ -78,8 +78,8 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// The events for timeline pictures: the start time (Unix time in milliseconds) and label of
-    /// each block. Hidden blocks and blocks that run on a node are left out.
+    /// The events for timeline pictures, one for each visible block that ran outside the nodes.
+    /// Each has the block's start time (Unix time in milliseconds) and its label.
     events: Vec<(u64, String)>,
 }
 
@@ -88,9 +88,9 @@ pub(crate) fn chapter(chapter: &Chapter, stage: &dyn Stage, run: &Run<'_>) -> Ou
     resume(chapter, stage, run, &mut Vec::new())
 }
 
-/// Continues a chapter at the first block that has not run yet. The vector `left` has one entry for
-/// each finished block: the runner's state after that block. This function starts from the last
-/// entry, and appends an entry after each further block.
+/// Continues a chapter at the first block that has not run yet. `left` holds the runner's state
+/// after each finished block. This function continues from the last state, and appends the new
+/// state after each block.
 pub(crate) fn resume(
     chapter: &Chapter,
     stage: &dyn Stage,
@@ -190,8 +190,8 @@ impl Player<'_> {
                     if wrong_exit {
                         return Ok(());
                     }
-                    // Capture the value even if the output differs from the chapter, because the
-                    // author may accept the new output.
+                    // Extract the value for `capture=` even if the output is unexpected, because
+                    // the author may still accept that output.
                     if let Some(capture) = &console.capture {
                         let value = capture.of(&self.raw).ok_or_else(|| {
                             anyhow::anyhow!(

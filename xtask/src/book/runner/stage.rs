@@ -152,8 +152,8 @@ fn as_usual(text: &str, own: &str) -> String {
 }
 
 /// Builds a cluster name of at most 20 characters from the start of the chapter's name and a hash.
-/// The hash covers the chapter's full name and the process ID. Two chapters therefore get different
-/// cluster names even if their own names start alike.
+/// The hash covers the chapter's full name and the process ID. It keeps the clusters apart if two
+/// chapter names begin with the same letters.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);

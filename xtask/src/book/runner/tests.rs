@@ -24,8 +24,8 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// A substring, and the fake results for commands that contain this substring. Each such command
-/// gets the next result, which consists of an exit code and the output.
+/// A search text and a list of fake results, each with an exit code and output. A command that
+/// contains the search text gets the next result from the list.
 type Answers = (String, Vec<(i64, String)>);
 
 /// A fake cluster that logs all commands and returns prepared results in order. The last result is

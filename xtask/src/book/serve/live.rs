@@ -91,8 +91,8 @@ fn follow(
                 continue;
             }
         };
-        // Compare each chapter with its copy in `known`. The copies were made before the last run
-        // started, so an edit during that run is found too.
+        // `known` holds the chapters as they were before the last run. Compare them with the
+        // current chapters to find all edits, including edits made during that run.
         let before = std::mem::take(&mut known);
         for text in pages {
             let name = &text.0.chapter.name;
@@ -127,14 +127,14 @@ struct Author<'a> {
     args: &'a Build,
     news: &'a News,
     ready: Option<Ready>,
-    /// For each chapter, the digest of the first block that must run again. A block must run again
-    /// if its output was unexpected or could not be recorded. The next run starts at this block or
-    /// earlier.
+    /// Maps a chapter's name to the digest of its first unfinished block. A block is unfinished if
+    /// its output was unexpected or could not be recorded. The chapter's next run must include that
+    /// block.
     owed: BTreeMap<String, String>,
 }
 
-/// A cluster that is prepared for the author's next edit. A chapter has run on it up to some block,
-/// so the next run can continue from that block.
+/// A cluster that is prepared for the author's next edit. The first blocks of a chapter have
+/// already run on it, so the next run can skip them.
 struct Ready {
     chapter: Chapter,
     files: Files,
@@ -267,8 +267,8 @@ impl Author<'_> {
         let run =
             Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
-        // If a signal has arrived, another thread is removing the nodes, which may have spoiled the
-        // output. The following call then never returns, so the bad output is not recorded.
+        // After a signal such as Ctrl-C, another thread removes the nodes, so the output may be
+        // wrong. In that case, block here until the process exits, so that nothing is recorded.
         lab::wait_if_ending();
         Ok(outcome)
     }
@@ -301,9 +301,9 @@ impl Author<'_> {
     }
 }
 
-/// The position of the first block that must run again. A block must run again if it differs from
-/// its record, or if it shows a file that has changed. It must also run again if an earlier code
-/// block was added, edited or removed. If no block must run, returns the total number of blocks.
+/// Returns the index of the first block that has changed since the recording. A block also counts
+/// as changed if it shows a changed file, or if it follows an added, edited or removed block. If
+/// nothing has changed, returns the number of blocks.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

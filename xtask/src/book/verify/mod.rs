@@ -288,8 +288,8 @@ struct Memory {
     around: Option<Around>,
     /// Whether to skip the chapters that the cache lists as passed.
     trusted: bool,
-    /// The redaction rules that the skipped chapters used when they last ran. The names come from
-    /// the cache. Without this list, these rules could be reported as unused.
+    /// The names of the redaction rules that matched in the skipped chapters, according to the
+    /// cache. These rules must not be reported as unused.
     fired: Vec<String>,
     /// Number of chapters that were not run again.
     passed: usize,
@@ -355,8 +355,8 @@ type Same = fn(&[String], &[String]) -> bool;
 const MADE: Same = |now, then| now == then;
 
 /// Compares a chapter with the recording of an earlier run. Also compares the pictures and tables
-/// from this run with the recorded ones. Returns the differences, except for blocks that already
-/// have an entry in `played.drifts`.
+/// from this run with the recorded ones. Returns the differences. Skips blocks that have already
+/// failed (see `played.drifts`).
 fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Drift> {
     let chapter = &played.page.chapter;
     let mut drifts = compare::records(chapter, record, &library.files(chapter));
@@ -504,8 +504,8 @@ pub(crate) fn bless(
 /// Accepts a run's output as the expected output from now on. Writes it both into the chapter's
 /// text and into the chapter's record file. Returns whether all of the output was written.
 ///
-/// The parameter `files` holds the files that the chapter shows or uploads. The caller must read
-/// them before the run, so that this function can detect an edit during the run.
+/// `files` must hold the files that the chapter shows or uploads, as they were before the run. This
+/// function uses them to detect whether a file was edited during the run.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,

@@ -12,12 +12,12 @@ use crate::book::records::compare::Drift;
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if its
-    /// text, or a file that it shows, has changed since the recording.
+    /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if the
+    /// block or the file that it shows was edited after the recording.
     drifted: usize,
     /// Blocks that ran and passed all checks.
     matched: usize,
-    /// Failed checks that belong to no block in the chapter's text. For example, a recorded block
+    /// The number of failures that do not concern an existing block. For example, a recorded block
     /// was deleted, or a whole chapter could not run.
     other: usize,
 }

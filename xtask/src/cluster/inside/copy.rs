@@ -121,8 +121,9 @@ async fn into_folder(
 
 type File = (String, Vec<u8>, u32);
 
-/// Reads the files below a local path. Each file gets a destination path in the node. If the
-/// parameter `to` ends in `/`, the files go into that folder, under the source's own name.
+/// Reads the local file or folder `from`, and returns each file with its destination path in the
+/// node. If `to` ends in `/`, the name of `from` is appended: copying `a/site` to `/srv/` gives
+/// `/srv/site`.
 fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let missing = |e: std::io::Error, path: &Path| {
         Exit::error(Exit::FAILED, format!("{}: {e}", path.display()))
@@ -171,9 +172,9 @@ pub(crate) async fn put(
     if name.is_empty() {
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
-    // A running agent must never see a half-written file, so the code below uploads under a
-    // temporary name and then renames. Two cases skip this. A stopped node cannot run `mv`. And the
-    // local engine, which uses no containers, already replaces files atomically.
+    // In two cases, write the file directly, without a temporary name. A stopped node cannot run
+    // `mv` to rename the file. The local engine (plain processes) already replaces files
+    // atomically, so its agents never see a half-written file.
     if node.state != State::Running || engine.is_local() {
         let entries = entries(path, bytes, mode);
         return Ok(engine.upload(&node.id, "/", &entries).await?);

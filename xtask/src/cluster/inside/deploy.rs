@@ -17,16 +17,16 @@ use crate::paths::Exit;
 use crate::project::CONFIGURATION;
 use crate::ui::Ui;
 
-/// Time limit for `quorate deploy`. It matters only if the command hangs, because the command
-/// normally ends within its own `--wait`.
+/// Time limit for `quorate deploy`. It only guards against a hang. Normally, the command's own
+/// `--wait` timeout expires first.
 const LIMIT: Duration = Duration::from_secs(3600);
 /// Time limit for creating or removing a deploy's temporary directory in a node.
 const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
-/// Maximum size of a directory that is copied to a node. This limit is higher than that of
-/// `quorate deploy`. A directory that is slightly too large is therefore rejected by
-/// `quorate deploy`, whose error message lists the largest files.
+/// Maximum size of a directory that is copied to a node. `quorate deploy` has a lower limit. So for
+/// a slightly oversized directory, the user sees the error from `quorate deploy`, which lists the
+/// largest files.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A directory that has been read into memory, to be copied to a node.

@@ -95,7 +95,8 @@ fn print(global: &Global, done: &[(&str, Output)], several: bool) {
 }
 
 /// The exit code of `cluster exec`. With one node, it is the command's own exit code. With several
-/// nodes, the code says whether the command failed on no node, on some nodes or on all nodes.
+/// nodes, it is 0 if the command succeeded everywhere, [`Exit::FAILED`] if it failed everywhere,
+/// and [`Exit::PARTIAL`] otherwise.
 fn code(codes: &[i64]) -> u8 {
     let failed = codes.iter().filter(|code| **code != 0).count();
     match codes {

@@ -64,9 +64,8 @@ pub(crate) async fn worsen(
         let seen = match scene.wear(&new, &tools, stop).await {
             Ok(seen) => seen,
             Err(failure) => {
-                // Undo the new fault on all nodes. `take_back` then applies the older faults again,
-                // unless they have expired. Update `scene.now` first, because some may have expired
-                // in the meantime.
+                // Undo the new fault on all nodes, and restore their older faults. Read the clock
+                // first, so that `take_back` does not restore a fault that has just expired.
                 scene.now = lock::now();
                 for new in &made {
                     scene.take_back(new, &tools).await?;
@@ -160,15 +159,16 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Applies the faults that `all` lists for this node, and removes its other faults.
+    /// Sets the network faults of `node` to its entries in `all`. Any other fault of the node is
+    /// removed.
     pub(crate) async fn wear_out(&self, node: u8, all: &[Wear], tools: &str) -> anyhow::Result<()> {
         let Some(container) = self.node(node) else { return Ok(()) };
         if !matches!(container.state, State::Running | State::Paused) {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // Remove the helper containers that handle this node's current faults. Ask the engine for a
-        // fresh list, because a helper may have started since this command last listed them.
+        // Remove the helper containers for this node's current faults. List the containers again,
+        // because the earlier list may lack a helper that has just started.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;

@@ -2,9 +2,8 @@
 //!
 //! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
 //! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
-//! `{{re: REGEX}}` matches a regular expression. Two or more spaces match any run of two or more
-//! spaces, because the padding in a table depends on the length of its values. All other text
-//! matches literally.
+//! `{{re: REGEX}}` matches a regular expression. A gap of two or more spaces matches any other such
+//! gap, because column widths in tables vary. All other text matches literally.
 
 #[cfg(test)]
 mod tests;
@@ -173,13 +172,13 @@ impl Pattern {
         merge_gaps(ops)
     }
 
-    /// Finds the cheapest diff between the rest of the expected output and the rest of the actual
-    /// output. The parameter `at` is the index of the next expected line, and `line` is the index
-    /// of the next actual line. Returns the total cost and the first step of that diff.
+    /// Finds the diff with the lowest edit cost. The diff starts at index `at` of the expected
+    /// lines, and at index `line` of the actual lines. Returns the total cost and the first step of
+    /// that diff.
     ///
-    /// Each line that the wildcard `...` matches adds a small penalty. Without the penalty, the
-    /// wildcard could swallow a changed line next to it. The change would then look like a deleted
-    /// line instead of an [`Op::Replace`].
+    /// The wildcard `...` has a small cost for each line that it matches. Without this cost, the
+    /// wildcard could also absorb a neighbouring line that has changed. The diff would then show
+    /// that line as deleted, although it was replaced.
     fn cheapest(
         &self,
         cost: &[Vec<u32>],
@@ -299,8 +298,8 @@ fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
     Ok(chars.as_str())
 }
 
-/// Matches a placeholder without a number, such as `[ID]`. A numbered placeholder, such as `[ID1]`,
-/// stands for one specific value and is compared literally.
+/// The regular expression for a placeholder without a number, such as `[ID]`. It does not match
+/// `[ID1]`, because numbered placeholders are compared as plain text.
 fn class() -> &'static Regex {
     static CLASS: OnceLock<Regex> = OnceLock::new();
     CLASS.get_or_init(|| Regex::new(r"^\[([A-Z]+)\]").expect("a constant that compiles"))
