@@ -66,8 +66,8 @@ fn local() -> Finding {
 const DELAY: &str = "delay";
 const QUEUE: &str = "queue";
 
-/// For each network fault: its name, a command that tests it on a loopback device, and the
-/// mechanism that causes the fault.
+/// The network faults that `doctor` tests. Each entry holds the fault's name, a test command for
+/// the loopback device, and a description of the method, such as "using netem".
 const TRIALS: [(&str, &str, &str); 5] = [
     (DELAY, "/usr/sbin/tc qdisc add dev lo root netem delay 1ms", "using netem"),
     // Run for one second, the shortest time that `netshim` supports.
@@ -89,13 +89,13 @@ const TRIALS: [(&str, &str, &str); 5] = [
     ("partition", "ip link set lo up && ip route add 192.0.2.1/32 dev lo", "using routes"),
 ];
 
-/// The result of running a test container with an init program. `None` if the test was not
-/// possible.
+/// Whether a test container could run with an init process, such as `docker-init`. `None` if the
+/// test could not be attempted.
 type Trial = Option<Result<(), String>>;
 
 /// Checks whether containers can run with an init process, such as `docker-init`. `named` is the
-/// init program that the engine reports. Podman reports none, so the check then relies on `trial`,
-/// the result of running a test container.
+/// init program that the engine reports. Podman leaves this name empty. In that case, the check
+/// uses `trial`, which says whether a test container ran.
 fn init(named: &str, trial: &Trial) -> Finding {
     let (fine, needed, text) = match (named, trial) {
         ("", Some(Ok(()))) => (true, true, "works; the engine does not report its name".to_owned()),

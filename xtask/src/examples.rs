@@ -82,7 +82,8 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     Ok(Example { page: path, nodes, voters, agent: chapter.header.agents.of_node(), files })
 }
 
-/// Reads an attribute from a code fence that has already been validated.
+/// Returns the value of `name=value` in the opening line of a Markdown code block. The line must
+/// have been validated already.
 fn attribute<'a>(fence: &'a str, name: &str) -> Option<&'a str> {
     let words = fence.split(['{', '}', ' ']);
     words.filter_map(|word| word.split_once('=')).find(|(key, _)| *key == name).map(|(_, v)| v)

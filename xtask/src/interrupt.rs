@@ -65,8 +65,8 @@ impl Stop {
     }
 }
 
-/// Waits for SIGHUP, which arrives when the terminal closes. The signal stays ignored if the parent
-/// process ignored it, as `nohup` does.
+/// Waits for SIGHUP, which arrives when the terminal closes. If this process was started with
+/// SIGHUP ignored, as under `nohup`, it keeps ignoring the signal.
 pub(crate) struct Hangup(Option<Signal>);
 
 impl Hangup {

@@ -102,8 +102,8 @@ impl Lab {
         }
     }
 
-    /// Builds the image and returns a [`Lab`] whose cluster does not exist yet. The caller creates
-    /// the cluster later under this name. Dropping the `Lab` removes that cluster, as usual.
+    /// Builds the image and returns a [`Lab`], but does not create its cluster. The caller creates
+    /// a cluster called `name` later. Dropping the `Lab` still removes that cluster.
     ///
     /// # Errors
     /// No engine answers, or the image cannot be built.
@@ -156,8 +156,8 @@ impl Lab {
         timeout: Duration,
     ) -> anyhow::Result<Output> {
         runtime()?.block_on(async {
-            // Refer to the container by name. This saves one request to the container engine per
-            // command, and an example runs many commands.
+            // Use the container's name instead of asking the engine for its id. This saves one
+            // request per command, and an example runs many commands.
             let id = self.container(node)?;
             Ok(command::shell(&self.engine, &id, command, timeout).await?)
         })
@@ -346,8 +346,8 @@ static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Registers a cluster, so that the signal handler removes it before the process ends.
 ///
-/// If a signal has already arrived, the handler could miss the new cluster. The function then
-/// blocks until the process ends, so that the caller never creates the cluster.
+/// If a stop signal has already arrived, this function never returns. Otherwise the caller could
+/// create a cluster that the handler does not know about.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
     // Check `ENDING` while holding the lock. The signal handler first sets `ENDING` and then reads
@@ -371,9 +371,9 @@ const UNDO: Duration = Duration::from_secs(15);
 /// thread that started the command can wait for it.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A guard that keeps a child's pid in [`ACTING`] while the child works on a cluster. On a stop
-/// signal such as Ctrl-C, the signal handler first interrupts the child and lets it undo its
-/// changes. Then the handler removes the cluster.
+/// Registers a child process that works on a cluster. Its pid stays in [`ACTING`] until this guard
+/// is dropped. On a stop signal such as Ctrl-C, the signal handler first interrupts the child and
+/// lets it undo its changes. Then the handler removes the cluster.
 pub(crate) struct Acting(u32);
 
 impl Acting {
@@ -394,8 +394,8 @@ impl Drop for Acting {
 /// own unfinished cluster. The signal handler waits until this number is 0.
 static MAKING: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether a signal is ending this process. If so, other threads must not exit the process, because
-/// the signal handler is still removing clusters.
+/// Set when a stop signal arrives. The signal handler then removes the clusters, and no other
+/// thread may exit the process in the meantime.
 static ENDING: LazyLock<(watch::Sender<u8>, Stop)> = LazyLock::new(Stop::new);
 
 /// Blocks for ever if a signal has arrived. The signal handler ends the process after it has
@@ -406,8 +406,8 @@ pub(crate) fn wait_if_ending() {
     }
 }
 
-/// Sends SIGINT to the child commands in [`ACTING`]. Waits until they have ended and no cluster is
-/// being created, but at most for [`UNDO`].
+/// Sends SIGINT to the child commands in [`ACTING`]. Then waits for these commands and for all
+/// running [`Lab::up`] calls to end. Gives up after [`UNDO`].
 async fn interrupt_acting() {
     let acting = || ACTING.lock().unwrap_or_else(PoisonError::into_inner).clone();
     for pid in acting().iter().filter_map(|pid| i32::try_from(*pid).ok()) {
@@ -419,8 +419,8 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // A timeout is not an error here. The caller removes the clusters next, and with them any
-    // changes that the interrupted commands did not undo.
+    // A timeout is not an error here. The caller removes the whole clusters next, so it does not
+    // matter if a command has not finished its clean-up.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 
@@ -474,8 +474,8 @@ async fn on_signal() {
 mod tests {
     use super::*;
 
-    /// Whether a container engine is available. If an engine is required but not available, the
-    /// test fails.
+    /// Whether a container engine is available. Panics if there is none and `CI` or
+    /// `QUORATE_REQUIRE_ENGINE=1` is set.
     fn engine_there() -> bool {
         let engine = runtime().unwrap().block_on(Engine::connect());
         let required = std::env::var_os("CI").is_some()

@@ -6,8 +6,8 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-/// An error with an exit code. If the root cause of a failed command is an `Exit`, the process
-/// exits with the code in that error.
+/// An error with an exit code. If a command fails with an `Exit` as the root cause, the process
+/// exits with this code.
 #[derive(Debug)]
 pub(crate) struct Exit {
     code: u8,
@@ -59,9 +59,10 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
-/// Returns a `cargo` command without the `CARGO_PKG_*` and `CARGO_MANIFEST_*` variables that a
-/// parent cargo has set. The build script of the `ring` crate reads these variables. If they were
-/// passed on, cargo would rebuild `ring` and all packages that use it.
+/// Returns a command that runs `cargo`. The command does not inherit the `CARGO_PKG_*` and
+/// `CARGO_MANIFEST_*` variables, which `cargo run` sets for this program. The build script of the
+/// `ring` crate reads these variables. If they were passed on, cargo would rebuild `ring` and all
+/// packages that use it.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     for (name, _) in std::env::vars_os() {

@@ -41,8 +41,8 @@ pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Run only the kinds of tests that have TEXT in their name. The kinds include unit, toolkit,
-    /// cli, etcd, containers, examples and book
+    /// Run only the test kinds whose name contains TEXT. The kinds include unit, toolkit, cli,
+    /// etcd, containers, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }
@@ -75,9 +75,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // The lanes `Compute` and `Containers` each get their own temporary directory. Some tests count
-    // how often an agent wakes up. In a shared directory, the files of unrelated tests would wake
-    // that agent through inotify and distort the count.
+    // The test groups `Lane::Compute` and `Lane::Containers` each get their own temporary
+    // directory. Some tests count how often an agent wakes up. In a shared directory, the files of
+    // unrelated tests would wake that agent through inotify and distort the count.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -118,8 +118,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
 ///
-/// Returns one result for each kind. A kind may be unable to run, for example without a container
-/// engine. Its result is then an `Err` that holds the row to show in the table of results.
+/// Returns one result for each kind. If a kind is skipped, for example because there is no
+/// container engine, its result is an `Err`. That `Err` holds the kind's row for the table of
+/// results.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,
@@ -283,7 +284,8 @@ impl<'a> FirstRun<'a> {
     }
 
     /// Repeats the failed tests, if there are only a few. Call this only when no other tests are
-    /// running. Returns one table row, and a second one if property tests are counted separately.
+    /// running. Returns this kind's row for the table of results. Property tests may get a second
+    /// row.
     fn finish(self) -> anyhow::Result<Vec<Row>> {
         let FirstRun { kind, means, mut tally, mut status, took } = self;
         let (started, again) = (Instant::now(), tally.tests_to_repeat());
@@ -470,8 +472,9 @@ impl Tally {
     }
 
     /// Returns the failed tests that get a second attempt. They may have failed only because the
-    /// machine was busy. The list is empty if too many tests failed or a failed test has no name.
-    /// It is also empty if a property test failed, because a second run would use other values.
+    /// machine was busy. The list is empty if too many tests failed, or if the output did not name
+    /// every failed test. It is also empty if a property test failed, because a second run would
+    /// generate different random inputs.
     fn tests_to_repeat(&self) -> Vec<String> {
         let named = self.all.failed == self.failed.len() && self.properties.failed == 0;
         if named && self.failed.len() <= MAX_REPEATED { self.failed.clone() } else { Vec::new() }

@@ -27,7 +27,7 @@ pub(crate) struct Ui {
     bars: bool,
 }
 
-/// A running phase.
+/// One stage of a long command, with its progress bar.
 pub(crate) struct Phase {
     bar: Option<ProgressBar>,
 }

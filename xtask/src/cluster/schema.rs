@@ -143,8 +143,8 @@ fn whole(properties: &[(&str, Value)]) -> Value {
     schema
 }
 
-/// Returns the schema of a JSON object that holds a list. The parameter `name` is the list's key.
-/// Unless `name` is "clusters", the object also has the key `cluster`.
+/// Returns the schema of a JSON object with a list under the key `name`. The object also has a
+/// `cluster` key, except in the list of all clusters.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

@@ -41,8 +41,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Tags an image. The engine records the time of this call, even if the image already has the
-    /// tag. `cluster gc` needs that time to find old images, because the engine does not record
+    /// Tags an image. This also updates the image's "last tagged" time, even if the tag already
+    /// exists. `cluster gc` uses that time as the image's age, because the engine does not record
     /// when an image was loaded.
     pub(crate) async fn tag_image(&self, image: &str, repository: &str, tag: &str) -> Answer<()> {
         let docker = match &self.backend {

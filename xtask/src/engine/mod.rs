@@ -1,10 +1,10 @@
-//! Wraps the API of a container engine (Docker or Podman) in simple types. `local` implements the
-//! same API with nodes that are plain processes.
+//! Wraps the API of a container engine (Docker or Podman) in simple types. The submodule `local`
+//! offers the same operations for nodes that are plain processes.
 //!
-//! Only this module uses bollard. Errors are distinguished by status code, never by text. bollard
-//! 0.21 sends no API version with its requests, so each container engine uses its own newest API
-//! version. To work with older engines too, requests use only fields that exist in API version
-//! 1.41.
+//! Only this module uses bollard, the Docker client library. Errors are distinguished by status
+//! code, never by text. bollard 0.21 sends no API version with its requests, so each container
+//! engine uses its own newest API version. To work with older engines too, requests use only fields
+//! that exist in API version 1.41.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -298,7 +298,8 @@ impl Engine {
         &self.about
     }
 
-    /// The docker context of the connection, unless it is docker's default context.
+    /// The name of the docker context that supplied the engine's address. `None` for docker's
+    /// default context.
     pub(crate) fn context(&self) -> Option<&str> {
         self.context.as_deref()
     }

@@ -174,7 +174,8 @@ impl Engine {
     }
 
     /// The pid of a container's main process, as the container engine reports it. Returns 0 for a
-    /// stopped container. If the engine runs on another machine, the pid means nothing here.
+    /// stopped container. If the engine runs on another machine, the pid is valid only on that
+    /// machine.
     pub(crate) async fn process(&self, id: &str) -> Answer<u32> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -206,9 +207,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. If the network still lists containers that
-    /// no longer exist, this function disconnects them. If a container still uses the network, the
-    /// error names that container.
+    /// Removes a network. Succeeds if it does not exist. First disconnects removed containers that
+    /// the network still lists. Fails if an existing container uses the network, and names that
+    /// container in the error.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -18,8 +18,8 @@ use super::sources::Given;
 use super::stamp::{self, Seen};
 use crate::paths::{self, Exit};
 
-/// The command that builds the debug agent. The flag `--workspace` selects the same Cargo features
-/// as in the toolkit's build. So common dependencies are compiled only once.
+/// The command that builds the debug agent. With `--workspace`, the dependencies get the same Cargo
+/// features as in the toolkit's build, so cargo need not compile them again.
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };
@@ -50,8 +50,8 @@ struct Program {
 /// The metadata of a binary and of its source files after the last successful build.
 #[derive(Serialize, Deserialize)]
 struct Memory {
-    /// The checkout that was built. If the target folder is copied to another checkout, this path
-    /// reveals that the binary was built from other sources.
+    /// The path of the checkout in which the binary was built. If the target folder is copied to
+    /// another checkout, the path no longer matches and the binary counts as out of date.
     root: PathBuf,
     /// The size and time stamps of each source file and of the program.
     files: Vec<Seen>,
@@ -74,8 +74,8 @@ impl Memory {
     }
 }
 
-/// Returns the path of the agent binary: the user's choice, or else an up-to-date build. `None` if
-/// a build is needed.
+/// Returns the path of the agent binary that the user specified. Without one, returns a binary that
+/// is already built and up to date. `None` if a build is needed.
 pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     if let Some(path) = &given.agent {
         return Some(path.clone());

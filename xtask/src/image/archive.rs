@@ -1,8 +1,8 @@
 //! Packs image layers into an archive that the container engine can load.
 //!
-//! The archive is meant for `docker load`. The alternative, `docker import`, would create a new
-//! image every time and leave the old one behind. Loading the same bytes always produces the same
-//! image. This is true for both Docker and Podman.
+//! The archive is meant for `docker load`. With both Docker and Podman, loading the same bytes
+//! always produces the same image. `docker import` would create a new image every time and leave
+//! the old one behind.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};

@@ -1,7 +1,8 @@
 //! Downloads the Linux distribution's etcd and busybox packages into the target folder. It needs no
 //! root privileges and installs nothing.
 //!
-//! It uses its own copy of the package lists, because the machine's lists may be missing or old.
+//! The module downloads its own copy of apt's package lists, because the machine's lists may be
+//! missing or old.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

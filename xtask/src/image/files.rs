@@ -107,8 +107,8 @@ pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Resul
     Ok(with_parents(entries))
 }
 
-/// Returns an image layer that contains only `/run`. The image for helper containers has no agent,
-/// so it uses this layer in place of the agent's layer.
+/// Returns an image layer that contains only `/run`. Helper containers need no agent, so this layer
+/// replaces the agent's layer in their image.
 pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }
@@ -124,8 +124,8 @@ struct Libraries {
     arch: String,
     dynamic: bool,
     seen: BTreeSet<PathBuf>,
-    /// For each included file, maps its path on this machine to its path in the image. A file with
-    /// two names, such as the loader, is included only once.
+    /// Maps the path of each copied file on this machine to its path in the image. This avoids a
+    /// second copy of a file that has two names, such as the dynamic loader.
     places: BTreeMap<PathBuf, PathBuf>,
     pending: Entries,
     inputs: Vec<PathBuf>,
@@ -248,8 +248,8 @@ impl Libraries {
     }
 }
 
-/// The command names of busybox. They are read from the sorted table in the busybox binary, so
-/// busybox need not run.
+/// The names of the commands that busybox provides, such as `ls`. The function reads them from a
+/// sorted table in the binary, without running busybox.
 pub(crate) fn applets(busybox: &[u8]) -> Vec<String> {
     let start = b"\0[\0[[\0";
     let Some(at) = busybox.windows(start.len()).position(|window| window == start) else {

@@ -65,8 +65,8 @@ pub(crate) struct Prepared {
     /// The image's tag, as `repository:key`.
     pub(crate) tag: String,
     given: Given,
-    /// The image's tar archive, if it has already been built to compute the digest. `None` if the
-    /// digest came from the cache.
+    /// The image's tar archive, which is built as a side effect of computing the digest. `None` if
+    /// the digest came from the cache.
     archive: Option<Vec<u8>>,
 }
 
@@ -133,8 +133,8 @@ pub(crate) enum Planned {
     /// Nothing has to be built or fetched for the image.
     Known(Prepared),
     /// The image's digest cannot be computed yet, because programs must be fetched or built first.
-    /// Each string describes one such step, such as "build the agent". The caller prints "would" in
-    /// front.
+    /// Each string describes one such step. A dry run prints "build the agent" as "would build the
+    /// agent".
     Unknown(Vec<String>),
 }
 
@@ -287,9 +287,8 @@ pub(crate) fn engine_listens() -> bool {
     })
 }
 
-/// Lists the programs that the nodes need, so that `doctor` can show them. Each entry names a
-/// program and says whether it is available. The entry also gives the program's path, or explains
-/// how to get the program.
+/// Lists the programs that the nodes need, so that `doctor` can show them. Each entry holds the
+/// program's name, whether it is available, and either its path or a hint on how to get it.
 pub(crate) fn inventory(arch: &str) -> Vec<(&'static str, bool, String)> {
     let given = Given::from_environment();
     let found = sources::find(&given, arch).ok();

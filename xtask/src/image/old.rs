@@ -8,7 +8,7 @@ use super::archive::IMAGE_KEY;
 use crate::engine::{Answer, Container, Engine, Image};
 use crate::project::{LOCAL_IMAGE, NODE_IMAGE, TOOLS_IMAGE};
 
-/// Number of images that are kept although no container uses them: the newest and the one before.
+/// How many of the newest unused images are kept.
 const KEPT: usize = 2;
 /// The names, without tags, of the images that this toolkit builds.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];

@@ -18,9 +18,9 @@ const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// Loads the image for helper containers into the container engine, and returns its tag. This is
 /// quick if the engine already has the image.
 ///
-/// Set the parameter `late` if the helper must delay packets. On Linux, the image then also
-/// contains `netshim`, which delays packets if the kernel lacks `netem`. Other systems cannot build
-/// `netshim`, and need a kernel with `netem`.
+/// Set the parameter `late` if the helper must delay packets. On Linux, this adds `netshim` to the
+/// image, as a fallback for kernels without `netem`. `netshim` cannot be built on other systems, so
+/// delays need `netem` there.
 ///
 /// # Errors
 /// A program is missing or built for another architecture, or `netshim` does not build.

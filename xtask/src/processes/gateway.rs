@@ -97,7 +97,7 @@ impl Gateway {
         status.is_ok_and(|it| !it["leader"].is_null() && it["leader"] == it["header"]["member_id"])
     }
 
-    /// The number of voters that the member knows.
+    /// The number of voters in this member's view of the member list.
     pub(crate) fn voters(&self) -> usize {
         self.members().iter().filter(|member| member["isLearner"] != true).count()
     }

@@ -18,9 +18,9 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// How often to check whether the agents have formed their cluster. Each check adds load to etcd.
-/// Benchmarks compare the agents with the baseline [`script`], which runs without these checks.
-/// More frequent checks would therefore make the agents look slower than they are.
+/// How often to check whether the agents have formed their cluster. Each check adds load to etcd,
+/// and the baseline [`script`] does not have this load. A shorter interval would therefore bias the
+/// benchmarks against the agents.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;
@@ -304,7 +304,7 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         drop(self.kill());
-        // Delete the data, because the data of all rounds would fill the disk. Keep the logs for
+        // Delete the host's data, so that repeated rounds do not fill the disk. Keep the logs for
         // debugging.
         for data in ["data", "state"] {
             drop(fs::remove_dir_all(self.folder.join(data)));
@@ -338,9 +338,10 @@ pub(crate) fn serving(hosts: &[Host]) -> usize {
     hosts.iter().filter(|host| host.gateway().serves(SOON)).count()
 }
 
-/// Forms a plain etcd cluster, as a script would. Benchmarks use this as the baseline for the
-/// agents. The function starts one etcd. Each further voter is then added as a learner, started and
-/// promoted. The remaining hosts act as minimal clients, which only watch keys.
+/// Forms an etcd cluster without agents, as an administrator's script would. Benchmarks compare the
+/// agents with this baseline. The function starts one etcd. Each further voter is then added as a
+/// learner, started and promoted. The remaining hosts act as minimal clients, which only watch
+/// keys.
 pub(crate) fn script(
     programs: &Programs,
     hosts: &mut [Host],

@@ -47,8 +47,9 @@ impl Usage {
         Ok(usage)
     }
 
-    /// Counts the wake-ups of all threads since `before`. A thread that has exited since then
-    /// counts as one wake-up: its counter can no longer be read, but it had to wake up to exit.
+    /// Counts the wake-ups of all threads since `before`. The counter of a thread that has exited
+    /// can no longer be read. Such a thread counts as one wake-up, because it had to wake up to
+    /// exit.
     pub(crate) fn wakes_since(&self, before: &Usage) -> u64 {
         let since = |(thread, now): (&OsString, &u64)| {
             now.saturating_sub(before.sleeps.get(thread).copied().unwrap_or(0))

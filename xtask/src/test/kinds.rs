@@ -29,8 +29,8 @@ pub(super) struct Kind {
     pub(super) suite: Option<&'static str>,
 }
 
-/// A queue of tests. Each [`Kind`] belongs to one queue. Within a queue, one `Kind` runs after the
-/// other, and the queues run in parallel.
+/// A queue of tests. Each [`Kind`] of test belongs to one queue. A queue runs its kinds one at a
+/// time, but different queues run in parallel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     /// CPU-bound tests, which run at a lower priority.
@@ -74,8 +74,8 @@ const WAIT: [&str; 6] = ["cluster_commands", "deploy", "etcd", "etcd_tls", "exch
 /// The integration test programs that are CPU-bound.
 const COMPUTE: [&str; 5] = ["membership", "schema", "simulation", "templates", "yaml"];
 
-/// Returns every [`Kind`] of test in the order in which they run, starting with the fastest. The
-/// first package in `programs` must be the agent's package.
+/// Returns all kinds of tests in running order, starting with the fastest. The first entry of
+/// `programs` must belong to the agent's package.
 pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
     let agent = programs.first().map(|one| &one.folder);
     let (agents, others): (Vec<_>, Vec<_>) =

@@ -64,7 +64,8 @@ pub(super) fn test_of_line(line: &str) -> Option<(&str, bool)> {
 /// Tracks which tests of a running libtest program have finished.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// How many tests the program has announced. `None` after it has printed its summary.
+    /// The number in the program's `running N tests` line. Reset to `None` when the program prints
+    /// its summary.
     announced: Option<usize>,
     finished: Counts,
     ignored: usize,

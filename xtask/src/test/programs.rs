@@ -46,7 +46,8 @@ struct Target {
     test: bool,
 }
 
-/// A message of cargo about a built file. Other messages lack some of these fields.
+/// The JSON message that cargo prints for each built file. Cargo's other messages lack some of
+/// these fields, so they do not parse as this type.
 #[derive(Deserialize)]
 struct Artifact {
     manifest_path: PathBuf,

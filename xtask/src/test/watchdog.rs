@@ -1,7 +1,8 @@
 //! Runs a test program, and makes sure that the run ends.
 //!
 //! Two things could block a run forever: a test that hangs, and a process that a failed test has
-//! left behind. Such a process keeps the program's output open after the program has exited.
+//! left behind. The leftover process keeps the output pipe open, so reading from the pipe never
+//! ends.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -91,8 +92,8 @@ fn target(pid: &str, fd: i32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/fd/{fd}")).ok()
 }
 
-/// Kills each process whose environment variable [`MARK`] has the value `mark`, if `select` returns
-/// `true` for its pid. Returns the command lines of the killed processes.
+/// Finds the processes whose environment variable [`MARK`] has the value `mark`. Kills those whose
+/// pid `select` accepts. Returns the command lines of the killed processes.
 fn kill_marked(mark: &str, select: impl Fn(&str) -> bool) -> Vec<String> {
     let variable = format!("{MARK}={mark}");
     let kill_if_marked = |entry: fs::DirEntry| {
@@ -121,8 +122,8 @@ mod tests {
 
     #[test]
     fn leftover_process_does_not_block_the_run() {
-        // The script exits only after its child process has executed `sleep`. This makes the
-        // child's command line predictable.
+        // The script waits until its background process has become `sleep 1000`. The test expects
+        // to see exactly this command line.
         let script = "sleep 1000 & until grep -q ^sleep /proc/$!/cmdline; do :; done; \
             echo failed; exit 3";
         let (ended, lines) = run_script(script, 100);

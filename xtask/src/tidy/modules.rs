@@ -36,21 +36,20 @@ pub(super) struct Row {
 }
 
 impl Tables {
-    /// Returns the table of modules for the crate that contains `path`: the agent or the toolkit.
-    /// Also returns the prefix that this crate's module names have in [`Tables::owners`]. The
-    /// prefix is `"xtask "` for the toolkit and empty for the agent.
+    /// Returns the dependency rules for the crate that contains `path`, and the crate's prefix in
+    /// [`Tables::owners`]. The prefix is `"xtask "` for the toolkit and empty for the agent.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }
 
-    /// Finds the dependency rules that apply to a source file. If several module paths match the
-    /// file, the longest path wins.
+    /// Finds the dependency rules that apply to a source file. The most specific row wins: a row
+    /// for `cluster::shell` takes precedence over the row for `cluster`.
     pub(super) fn row_of(&self, source: &Source) -> Option<(&str, &Row)> {
         owner(self.rows_of(&source.path).0, &source.module)
     }
 }
 
-/// Parses `ARCHITECTURE.md`. A table belongs to the heading before it.
+/// Parses `ARCHITECTURE.md`. The heading above each table determines which rules the table holds.
 pub(super) fn read(page: &str) -> Tables {
     let mut tables = Tables::default();
     let mut heading = "";
@@ -138,8 +137,8 @@ pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     found
 }
 
-/// Finds the modules in a dependency cycle. It repeatedly removes modules without dependencies and
-/// returns the rest.
+/// Finds the modules in a dependency cycle. It repeatedly removes the modules that depend on none
+/// of the remaining modules. Any that are left at the end are in a cycle or depend on one.
 fn circle(rows: &Rows) -> Option<Vec<String>> {
     let mut left: BTreeMap<&String, BTreeSet<&String>> = rows
         .iter()

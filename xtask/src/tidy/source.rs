@@ -59,7 +59,8 @@ impl Source {
         self.is_test || self.test_lines.iter().any(|lines| lines.contains(&line))
     }
 
-    /// Modules that this file declares only for tests, as paths from the crate's root.
+    /// The test-only modules that this file declares, as in `#[cfg(test)] mod tests;`. Each is
+    /// returned as a module path from the crate's root.
     pub(super) fn test_modules(&self) -> Vec<Vec<String>> {
         let of_tests = self.tree.items.iter().filter_map(|item| match item {
             syn::Item::Mod(item) if item.content.is_none() && is_for_tests(&item.attrs) => {

@@ -68,7 +68,8 @@ pub(super) fn check_machine_paths(path: &str, text: &str, here: &[String]) -> Ve
     for (index, line) in text.lines().enumerate() {
         for word in here.iter().chain(&common) {
             if let Some(at) = line.find(word.as_str()) {
-                // Match only at the start of a path: `/srv/work` does not match `/work`.
+                // Match only at the start of a path, so that a search for `/work` ignores
+                // `/srv/work`.
                 let begins = !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '.');
                 if begins {
                     let message = format!("contains a machine-specific path: `{word}`");

@@ -61,8 +61,8 @@ struct Plan {
 }
 
 /// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
-/// demand. The exception is the very first run, when neither program exists yet. If the subcommand
-/// needs the agent, that run builds the two programs together to keep all processors busy.
+/// demand. But if neither program exists yet and the subcommand needs the agent, both are built
+/// together. This keeps all processors busy.
 fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
     let help = |one: &OsString| one == "--help" || one == "-h";
     let starts_agents =

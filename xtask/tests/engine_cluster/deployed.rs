@@ -35,9 +35,9 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     assert!(!left.contains("deploy"), "{left}");
 }
 
-/// Simulates a deploy whose firewall rules cut the node off. Nodes are not allowed to change their
-/// own network settings, so the deploy only writes "closed" to a file. The test waits for that text
-/// and then isolates the node.
+/// Simulates a deploy whose firewall rules cut the node off. A node cannot change its own firewall,
+/// so the deploy only writes "closed" to a file. When that text appears, the test isolates the node
+/// from outside.
 #[test]
 fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     const LIMIT: Duration = Duration::from_secs(60);

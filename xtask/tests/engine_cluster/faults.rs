@@ -88,9 +88,8 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // A partition adds a blocking route to h3's routing table. While that route exists, the
-    // container engine cannot reconnect h3. Create a partition before unplugging h3, to test that
-    // the toolkit can still reconnect the node.
+    // Partition h3 before unplugging it. The partition adds a blocking route, which prevents the
+    // container engine from reconnecting h3. The toolkit must be able to reconnect h3 anyway.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
@@ -209,8 +208,8 @@ fn engine_ineffective_cut_is_undone_and_exits_with_7() {
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
     let address = demo.expect(0, &["exec", "h2", "--", "hostname -i"]);
-    // Give the address of h2 to h1. Then h1 itself answers the probes that it sends to h2, so the
-    // partition appears to have no effect.
+    // Add h2's IP address to h1's loopback device. Probes from h1 to h2 are then answered by h1
+    // itself, so the partition appears to have no effect.
     meddle(&demo, "h1", &format!("ip addr add {}/32 dev lo", address.trim()));
     let text = demo.expect(7, &["partition", "h1", "--from", "h2", "--one-way"]);
     assert!(text.contains("the network cut had no effect and was undone: h1 reached h2"), "{text}");

@@ -1,6 +1,6 @@
-//! Time limits for the toolkit's own work. They are meant for an otherwise idle machine with two
-//! processors. Set `QUORATE_QUIET=1` on such a machine. Without this variable, the limits are
-//! doubled.
+//! Checks that toolkit commands finish within time limits. The limits are meant for an otherwise
+//! idle machine with two processors. Set `QUORATE_QUIET=1` on such a machine. Without this
+//! variable, the limits are doubled.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -97,8 +97,8 @@ impl Served {
         Served { process, address: address.unwrap(), said }
     }
 
-    /// Waits for a line that contains this text. No earlier line may report a difference or an
-    /// error.
+    /// Waits for a line that contains this text. Panics if a line that starts with `drift` or
+    /// `error` comes first.
     fn until(&self, wanted: &str) {
         loop {
             let line = self.said.recv_timeout(Duration::from_secs(60)).unwrap();

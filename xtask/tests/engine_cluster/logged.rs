@@ -52,7 +52,7 @@ fn engine_logs_are_sorted_by_time() {
     follow.wait().unwrap();
     assert_eq!(live.len(), 3 * LINES);
     let times: Vec<f64> = live.iter().filter_map(|line| Some(seconds(stamp(line)?.0))).collect();
-    // Count the lines that arrived too late to be sorted into place.
+    // Count the lines that are out of order by more than 0.25 s.
     let mut latest = 0.0_f64;
     let mut late = 0;
     for time in times {

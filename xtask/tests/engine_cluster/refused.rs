@@ -178,8 +178,8 @@ fn engine_impossible_faults_change_nothing() {
     demo.expect(0, &["loss", "h1", "50%"]);
     demo.expect(0, &["heal"]);
     let before = (routes(&demo), rules(&demo), tags());
-    // Two programs stand in for `nft`: `true` succeeds but does nothing, and `ls` rejects all
-    // arguments.
+    // Replace `nft` with other programs to simulate failures. `/bin/true` succeeds but does
+    // nothing, and `/bin/ls` fails on `nft`'s arguments.
     let loss = &["loss", "h1", "--pct", "30"][..];
     let delay = &["delay", "h1", "--ms", "50", "--to", "h2"][..];
     for (program, fault, wanted) in [
@@ -209,9 +209,9 @@ fn engine_impossible_faults_change_nothing() {
         let output = command.env("PATH", path).output().unwrap();
         forget_new(&before.2);
         assert_eq!(output.status.code(), Some(7), "{output:?}");
-        // In the last case, `ls` stands in for `nft` and treats the rule as a file name. Usually
-        // `ls` reports a missing file. On some container file systems, it reports instead that the
-        // name is too long. Accept that error too.
+        // When `ls` replaces `nft`, it treats the nftables rule as a file name. The error is
+        // usually "no such file", but some container file systems report "name too long". Accept
+        // both.
         let other = "error: loss is not possible here: /usr/sbin/nft: cannot access ";
         let printed = said(&output);
         // The first `delay` command in a checkout builds `netshim`. In that case, a message about

@@ -61,8 +61,8 @@ const KNOWN: [&str; 55] = [
     "NetworkMode",
     "NetworkingConfig",
     "Options",
-    // No API version has this field. The client library sends this internal setting anyway, and
-    // engines ignore it.
+    // This field is not part of the Docker API. It is an internal setting that the client library
+    // sends anyway. Engines ignore it.
     "OutputCapacity",
     "PidsLimit",
     "PortBindings",

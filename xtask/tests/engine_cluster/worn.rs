@@ -28,8 +28,8 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     let back = text.split(", ").find_map(|part| part.strip_suffix(" packets received"));
     let lost = 1000 - back.unwrap_or(&text).parse::<u32>().unwrap();
     eprintln!("{lost} of 1000 probes were lost");
-    // Expect about 30 % loss. The fault drops only packets to h3, so it affects the ping replies
-    // but not the requests.
+    // Expect about 30 % loss. h3 sends the pings and loses only incoming packets, so only the
+    // replies are dropped.
     assert!((250..=350).contains(&lost), "{text}");
     let text = demo.expect(0, &["rate", "h2", "--kbit", "2048"]);
     assert!(text.contains("sends 2048 kbit/s at most") && text.contains("node sent "), "{text}");
@@ -109,7 +109,8 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // If a command is interrupted while it sets a longer delay, the previous delay is restored.
+    // Interrupt a second `delay` command while it raises the delay. The previous delay must be
+    // restored.
     let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
     let begun = Instant::now();
     while !demo.expect(0, &["faults"]).contains("3000 ms") {

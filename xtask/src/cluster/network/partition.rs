@@ -1,9 +1,9 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: block and restore traffic between nodes.
 //!
-//! A "cut" means that one node cannot send to another. The toolkit creates a cut by giving the
-//! sender a route that leads nowhere. A node loses its routes at each start. So the toolkit records
-//! each cut first, and applies the cut again after a restart. The command reports a cut only after
-//! a probe has confirmed it.
+//! A "cut" means that one node cannot send to another. To create a cut, the toolkit adds a route on
+//! the sending node that discards the packets. A restart clears a node's routes, so the toolkit
+//! also records each cut and restores it after a restart. The command reports a cut only after a
+//! probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -147,9 +147,9 @@ impl<'a> Scene<'a> {
             let text = format!("{host} cannot be cut off here: {why}. Try pause or kill.");
             Exit::error(Exit::NO_EFFECT, text)
         };
-        // A timer is a helper container that unblocks the node's connections when their time is up.
-        // Remove the node's old timers. List the containers again to find them, because a timer may
-        // have started after this command's first listing.
+        // Remove the node's old timers. A timer is a helper container that ends the node's cuts
+        // when they expire. Fetch a fresh list of containers, because a timer may have started
+        // since this command began.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == host) {
             self.engine.remove_container(&timer.id).await?;
@@ -173,9 +173,9 @@ impl<'a> Scene<'a> {
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
-        // The timer's job is to remove the route when the cut expires. On a busy machine, the timer
-        // may have fired before the script added the route. The route would then stay for ever, so
-        // start another timer.
+        // On a busy machine, a cut can expire before the script has added its blocking route. The
+        // first timer then had nothing to remove, and the route would stay for ever. Start a second
+        // timer to remove it.
         let now = self.now + start.elapsed().as_secs();
         if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
             start_timer(now).await?;
@@ -236,8 +236,9 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides.
-/// Undoes the cut and fails if this machine does not support it, or if it has no effect.
+/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides. Also
+/// fails if this machine cannot block the traffic, or if a probe still gets through. In these two
+/// cases, the cut is undone.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,
@@ -322,7 +323,7 @@ pub(crate) async fn bridge(
     scene.cut(pairs, manner, &[sides], (stop, ui)).await
 }
 
-/// Prints a line for each cut: the two sides, and how they are cut.
+/// Prints one line for each pair of separated groups, such as `h3 from h1, h2, unplugged`.
 pub(crate) fn say(sides: &[(Vec<u8>, Vec<u8>)], manner: CutOptions, ui: &Ui) {
     let list = |numbers: &[u8]| {
         let names: Vec<String> = numbers.iter().map(|n| names::node(*n)).collect();

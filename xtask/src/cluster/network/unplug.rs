@@ -52,7 +52,8 @@ pub(crate) async fn startable(
 
 impl Scene<'_> {
     /// Disconnects nodes from the network, and then checks that they cannot reach any other node.
-    /// Each entry of `sides` is (nodes to unplug, nodes that they are cut off from).
+    /// Each entry of `sides` holds two lists: the nodes to unplug, and the nodes that they must no
+    /// longer reach.
     pub(crate) async fn unplug(
         &self,
         pairs: &[(u8, u8)],

@@ -103,10 +103,10 @@ pub(crate) async fn remove(engine: &Engine, listed: &Listed) -> anyhow::Result<R
     whole(&left).map(|_| removed)
 }
 
-/// Removes all listed containers, networks and volumes. The volumes that mark a cluster as complete
-/// are removed first. After an interrupted removal, `gc` therefore sees an incomplete cluster and
-/// removes the rest. If an object cannot be removed, it is added to `left` with the reason, and the
-/// removal continues.
+/// Removes all listed containers, networks and volumes. The volume that marks a cluster as complete
+/// goes first. If the removal is interrupted, `gc` then sees an incomplete cluster and removes
+/// the rest. If an object cannot be removed, it is added to `left` with the reason, and the removal
+/// continues.
 async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Removed {
     let (markers, volumes): (Vec<_>, Vec<_>) =
         listed.volumes.iter().partition(|v| labels::get(&v.labels, labels::ROLE) == "marker");

@@ -152,8 +152,8 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the desired cluster size at which the new nodes become voters too. The parameter `added`
-/// is the number of new nodes. Returns `None` if the current desired size is already large enough.
+/// Computes the desired cluster size that makes all new nodes voters. `added` is the number of new
+/// nodes. Returns `None` if the current desired size is already large enough.
 ///
 /// # Errors
 /// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster

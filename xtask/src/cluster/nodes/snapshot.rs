@@ -120,8 +120,8 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // The first node exists now. If a later step fails or is interrupted, this function must remove
-    // the cluster itself, because `up` cleans up only after its own failures.
+    // `up` has created the first node and will not remove it if a later step fails. So this
+    // function removes the cluster after any further error or interrupt.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {
@@ -153,8 +153,8 @@ async fn begin(
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {
-        // In a cluster of one node, `up` had no further nodes to create, so it did not wait. Wait
-        // here until the restored node is ready.
+        // `up` returns without waiting if it has no node to create. That is the case in a one-node
+        // cluster, so wait for the restored node here.
         1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
         _ => Ok(()),
     }

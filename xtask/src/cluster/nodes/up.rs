@@ -165,8 +165,8 @@ async fn make(
     }
 }
 
-/// Removes the objects of this cluster if a killed command left them behind. Returns the objects
-/// that the engine lists afterwards.
+/// Removes this cluster's containers, networks and volumes if a killed command left them behind.
+/// Returns everything that the container engine still lists.
 pub(crate) async fn sweep(engine: &Engine, cluster: &str) -> anyhow::Result<Listed> {
     let listed = find::all(engine).await?;
     let ours = listed.of(cluster);
@@ -339,9 +339,9 @@ impl<'a> Run<'a> {
         }
         let id = match self.engine.create_container(&spec).await {
             Ok(id) => id,
-            // A container of this name has appeared although this process holds the cluster's lock.
-            // That can happen because the lock is per user: another user may be running `up` with
-            // the same cluster name.
+            // The container's name is taken. The cluster's lock does not prevent this, because each
+            // user has a separate lock. Another user may be running `up` with the same cluster
+            // name.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 let text = format!(
                     "container {} was created by another program in the meantime. Wait, or use \

@@ -26,9 +26,9 @@ struct Preset {
     name: &'static str,
     nodes: u8,
     voters: u8,
-    /// Whether nodes may change their own network settings. The toolkit does not manage Compose
-    /// clusters, so it cannot inject network faults into them. With this permission, users can
-    /// inject the faults themselves from inside a node.
+    /// Whether nodes may change their own network settings. Users need this permission to inject
+    /// network faults by hand, because the toolkit's fault commands do not work on Compose
+    /// clusters.
     faults: bool,
     /// The subnet and ports of the cluster. To avoid collisions, these ports are lower than any
     /// port that `cluster up` chooses.
@@ -122,8 +122,7 @@ pub(crate) fn presets() -> PossibleValuesParser {
 }
 
 /// `cluster compose`: writes the Compose files. If `check` is set, it only reports the files that
-/// are out of date. If `only` names a preset, it writes only the preset's file and the files that
-/// all presets need.
+/// are out of date. If `only` names a preset, the Compose files of the other presets are skipped.
 pub(crate) fn compose(check: bool, only: Option<&str>) -> anyhow::Result<ExitCode> {
     let folder = paths::root().join("compose");
     let mut files = vec![(folder.join(".env"), environment())];

@@ -39,7 +39,8 @@ impl Placed {
 }
 
 impl Example {
-    /// Describes the steps to prepare the example. The caller prints "would" before each step.
+    /// Describes the steps that prepare the example, for a dry run. Each text starts with a verb,
+    /// so that the caller can print "would copy …".
     pub(crate) fn steps(&self) -> Vec<String> {
         self.files.iter().map(|file| format!("copy {}", file.line())).collect()
     }

@@ -97,8 +97,8 @@ impl Lease {
     }
 }
 
-/// The process that created an object. The fields distinguish it from every other process that this
-/// machine has run or will run.
+/// The process that created an object. Together, the fields identify the process even after a
+/// reboot or after its pid is reused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Owner {
     /// The kernel's boot ID and the pid namespace. After a reboot or in another namespace, the same

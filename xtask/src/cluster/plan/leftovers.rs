@@ -7,8 +7,8 @@ use super::labels::{Lease, Owner};
 use super::{Listed, labels};
 use crate::engine::Labels;
 
-/// The minimum age at which an object counts as a leftover. Normally, the toolkit checks whether
-/// the object's creator still runs. The age matters only if that check is impossible.
+/// Normally, an object is a leftover if the process that created it has ended. If the toolkit
+/// cannot check that process, the object becomes a leftover at this age.
 pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 
 /// Whether the process that created an object is still running.

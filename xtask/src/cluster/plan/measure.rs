@@ -44,9 +44,9 @@ impl Measure {
         self.form().1.contains(&value).then_some(value)
     }
 
-    /// Splits the arguments into node names and the fault's strength, such as `50ms`. The strength
-    /// may come from `flag` instead. The split is unambiguous, because node names never start with
-    /// a digit.
+    /// Splits the arguments into node names and the fault's strength, such as `50ms`. If the user
+    /// gave the strength with an option such as `--ms`, the parameter `flag` holds it. The split is
+    /// unambiguous, because node names never start with a digit.
     ///
     /// # Errors
     /// No node is named, or the strength is missing, repeated or outside the permitted range.

@@ -197,7 +197,8 @@ pub(crate) fn plan(wanted: &Wanted, listed: &Listed) -> Result<Vec<Step>, Confli
     Ok(steps)
 }
 
-/// Describes a step in words that can follow "would", such as "create network …".
+/// Describes a step for a dry run. The text starts with a verb, so that the caller can print "would
+/// create network …".
 pub(crate) fn describe(step: &Step, wanted: &Wanted) -> String {
     let container = |number: &u8| names::container(&wanted.cluster, &names::node(*number));
     match step {

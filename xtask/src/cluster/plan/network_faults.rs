@@ -187,9 +187,9 @@ pub(crate) fn recorded(ours: &Listed) -> Vec<Wear> {
     all
 }
 
-/// Returns a script that clears the old faults of `node`, then applies its faults from the list
-/// `all`. A helper container runs the script. The script ends with an error at the first fault that
-/// the kernel does not support. It prints [`BY_SHIM`] if `netshim` is needed for a delay.
+/// Returns a script that replaces the current faults of `node` with the node's entries in `all`. A
+/// helper container runs the script. The script ends with an error at the first fault that the
+/// kernel does not support. It prints [`BY_SHIM`] if `netshim` is needed for a delay.
 pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     let [a, b, c] = place.subnet;
     let mut lines = vec![
@@ -313,8 +313,9 @@ pub(crate) fn probe(kind: Kind, address: &str) -> String {
     }
 }
 
-/// Size of a rate probe in bytes: [`BURST`], plus the data that this rate lets through in
-/// [`RATE_PROBE_MS`] milliseconds. The size is capped, because a packet cannot exceed 65507 bytes.
+/// Size in bytes of the ping that measures a rate limit. The first [`BURST`] bytes pass without
+/// delay, and the rest takes [`RATE_PROBE_MS`] milliseconds at `kbit` kbit/s. The size is capped,
+/// because a packet cannot exceed 65507 bytes.
 fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }
@@ -465,8 +466,8 @@ mod tests {
         }
         let text = hold(&wear(1, Kind::Delay(5, 0), None), &PLACE, 10).unwrap();
         assert!(text.contains("late 5 0 0 ||") && !text.contains("10.91.12.11,"), "{text}");
-        // For an expired fault, `netshim` gets a duration of 1 second, because 0 would mean no time
-        // limit.
+        // The fault has already expired. `netshim` still gets a duration of 1 second, because it
+        // reads 0 as "run for ever".
         assert!(hold(&delay, &PLACE, 40).unwrap().contains("late 50 10 1 ||"));
         let rate = with(Kind::Rate(64));
         assert_eq!(hold(&rate, &PLACE, 10), None);

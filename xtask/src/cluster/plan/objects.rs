@@ -64,7 +64,8 @@ impl Wanted {
         (1..=self.nodes).map(names::node).collect()
     }
 
-    /// The network. Its labels record the ports, so that a later `up` finds them.
+    /// The settings of the cluster's network. One label records the cluster's base port, so that a
+    /// later `up` can read it.
     pub(crate) fn network(&self, place: &Place, owner: &Owner, now: u64) -> NetworkSpec {
         let mut spec = NetworkSpec {
             name: names::network(&self.cluster),

@@ -15,8 +15,8 @@ use crate::paths::Exit;
 use crate::project::NODE_IMAGE;
 use crate::ui::table;
 
-/// Time between two updates of `status --watch` if there is no terminal. Each update queries every
-/// node once.
+/// Time between two updates of `status --watch` when its output is not a terminal. Each update
+/// queries every node once.
 const WATCH: Duration = Duration::from_secs(1);
 
 /// `cluster status`: prints the state of each node.

@@ -166,8 +166,8 @@ impl View {
         usize::try_from(said).ok()
     }
 
-    /// Selects the node whose agent provides the status of the whole cluster. This is the leader.
-    /// If no node reports itself as the leader, it is the first node whose agent names a leader.
+    /// Selects the node whose status report stands for the whole cluster. Prefers the leader, and
+    /// falls back to the first node that knows of a leader.
     fn asked(&self) -> Option<&Node> {
         let leads = self.nodes.iter().find(|node| node.leader() == Some(node.node.as_str()));
         leads.or_else(|| self.nodes.iter().find(|node| node.leader().is_some()))
@@ -178,8 +178,8 @@ impl View {
         self.nodes.iter().find_map(Node::leader)
     }
 
-    /// The number of voters that are up, as the leader's agent reports it. If that report is
-    /// missing, the number comes from the first agent that names a leader.
+    /// The number of voters that are up, according to the leader's agent. Without an answer from
+    /// the leader, uses the first agent that knows of a leader.
     pub(crate) fn voting(&self) -> usize {
         self.voters_seen().len()
     }

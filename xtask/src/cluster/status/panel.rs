@@ -112,7 +112,7 @@ fn list(node: &Node) -> impl Iterator<Item = &Value> {
     node.agent["resources"].as_array().into_iter().flatten()
 }
 
-/// Number of resources in each state, in order from `ok` to `failed`.
+/// Counts the node's resources by state, and returns a text such as `5 ok 1 failed`.
 fn resources(node: &Node) -> String {
     const STATES: [&str; 6] = ["ok", "would-change", "running", "pending", "blocked", "failed"];
     if node.agent.is_null() {

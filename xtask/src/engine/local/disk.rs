@@ -10,8 +10,7 @@ use crate::engine::{Answer, EngineError, FileEntry};
 use crate::project::{CONFIGURATION, EMPTY_GRAPH, GRAPH, STATE, from_root};
 
 impl Local {
-    /// Writes files below a folder of a node. Programs that watch a file see either the old or the
-    /// new content.
+    /// Writes files below a folder of a node. Each file is replaced atomically.
     pub(crate) fn upload(&self, id: &str, folder: &str, entries: &[FileEntry]) -> Answer<()> {
         let node = self.node(id);
         node.made()?;
@@ -73,8 +72,8 @@ impl Node {
         Ok(std::os::unix::fs::symlink(place, inside)?)
     }
 
-    /// Converts a path in the node to a path on this machine. A path that already starts with the
-    /// node's folder is returned unchanged. Such paths come from the output of the node's agent.
+    /// Converts a path in the node to a path on this machine. The node's agent prints paths that
+    /// are already converted. Such a path is returned unchanged.
     fn below(&self, path: &str) -> Answer<PathBuf> {
         let disk = self.disk();
         let inside = Path::new(path).strip_prefix(&disk).unwrap_or(Path::new(path));

@@ -174,8 +174,8 @@ impl Local {
         let id = spec.subnet.replace('/', "-");
         let refused = |text: String| EngineError { trouble: Trouble::Refused, message: text };
         if let Some(base) = spec.subnet.strip_suffix("0/24") {
-            // If a server listens at the first node's address, the subnet is in use even if no
-            // cluster has reserved it.
+            // Check that the first node's etcd port is free. A server may be using this subnet
+            // without a reservation.
             let address = format!("{base}11:{ETCD_PORT}");
             if TcpListener::bind(&address).is_err() {
                 return Err(refused(format!("{address} is in use")));
@@ -372,8 +372,8 @@ impl Node {
         word
     }
 
-    /// The environment of the node's processes. It includes the variable that marks them as
-    /// belonging to this node.
+    /// The environment of the node's processes. It includes [`process::MARK`], the variable by
+    /// which the toolkit finds these processes later.
     fn environment(&self, made: &Made) -> Vec<(String, String)> {
         let programs = self.programs(made);
         let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/bin:/bin".to_owned());

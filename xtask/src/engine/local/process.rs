@@ -1,7 +1,7 @@
 //! Finds the processes of a node and sends signals to them.
 //!
-//! Each process of a node has the node's folder in an environment variable. If a process has
-//! removed this variable, it is found through an ancestor that still has it. Processes of other
+//! A process belongs to a node if its variable `QUORATE_LAB_NODE` holds the node's folder. Its
+//! descendants belong to the node too, even if they have removed the variable. Processes of other
 //! users are never affected.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
-//! The parent of a node's main process. This parent adds time stamps to the main process's output.
-//! It also forwards signals and records the exit code, as an init process does in a container.
+//! The supervisor, which runs a node's main process as its child. It adds time stamps to the
+//! child's output. It also forwards signals and records the exit code, as an init process does in a
+//! container.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -18,8 +19,8 @@ use super::{Local, Node, process};
 
 /// The hidden command of `cargo xtask` that runs the supervisor.
 pub(crate) const VERB: &str = "run-node";
-/// Maximum number of log lines that wait to be written. When the queue is full, the node's output
-/// blocks.
+/// Maximum number of log lines that wait to be written. When the queue is full, the node's writes
+/// to stdout and stderr block.
 const IN_FLIGHT: usize = 256;
 /// If a log grows beyond this size, it is rotated. One old log is kept, which matches the settings
 /// for containers.

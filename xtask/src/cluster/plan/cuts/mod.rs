@@ -3,8 +3,8 @@
 //! routes.
 //!
 //! The route is on the sending node, and diverts packets for the peer to the loopback device. The
-//! packets get no answer, as on a dead line. Blackhole routes are not used, because sending would
-//! fail at once, unlike in a real network. A packet filter is not used, because it would share its
+//! sender gets no answer, as with a broken link. A blackhole route would be less realistic, because
+//! the sender would get an error at once. A packet filter is not used, because it would share its
 //! tables with the container engine's rules.
 
 use std::collections::BTreeSet;
@@ -47,8 +47,8 @@ impl Mode {
     }
 }
 
-/// A one-way network fault: `node` cannot send to `peer`. An unplugged node is recorded with its
-/// own number in both fields.
+/// A one-way network fault: `node` cannot send to `peer`. A cut with `node == peer` means that this
+/// node is unplugged.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cut {
     /// The node whose outgoing packets are blocked, such as 1 for h1.
@@ -75,9 +75,8 @@ impl Cut {
         format!("quorate-{cluster}-cut-{node}-{peer}")
     }
 
-    /// The toolkit records a blocked connection as an empty Docker volume. Returns the labels of
-    /// that volume. The volume gets the same owner as the cluster's network, so it is removed with
-    /// the cluster.
+    /// Returns the labels of the empty Docker volume that records this cut. The cluster name and
+    /// owner are copied from the labels in `network`, so the volume is removed with the cluster.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let until = self.until.map(|until| until.to_string()).unwrap_or_default();
@@ -136,8 +135,8 @@ impl Cut {
     }
 }
 
-/// Copies the labels that the cluster's network shares with its volumes and helper containers.
-/// Examples are the cluster's name and owner.
+/// Returns the labels that volumes and helper containers inherit from the cluster's network, such
+/// as the cluster's name and owner.
 pub(crate) fn inherited(network: &Labels) -> Labels {
     [labels::SCHEMA, labels::CLUSTER, labels::OWNER, labels::LEASE, labels::MADE]
         .map(|name| (name.to_owned(), get(network, name).to_owned()))
@@ -256,8 +255,8 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     lines.join("; ")
 }
 
-/// Returns a script that unblocks each blocked connection of `node` when its time is up. A helper
-/// container runs the script. Returns `None` if none of these connections has an end time.
+/// Returns a script that waits for each cut of `node` to expire, and then removes the cut's route.
+/// A helper container runs the script. Returns `None` if none of the node's cuts has an end time.
 pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> Option<String> {
     let mut timed: Vec<(u64, u8)> = (cuts.iter())
         .filter(|cut| cut.node == node)
