@@ -44,7 +44,8 @@ pub enum DataOwner {
 }
 
 impl DataOwner {
-    /// Returns the end of a message that begins with "the data", for example "is missing".
+    /// Describes what is wrong with the etcd data, for an error message. The text completes the
+    /// sentence "the data …", for example with "is missing".
     pub fn found_instead(self) -> &'static str {
         if self == DataOwner::Foreign {
             "was replaced by another member's data"

@@ -32,9 +32,9 @@ pub enum Phase {
 pub struct StateIdentity {
     /// The format version of this record.
     pub v: u32,
-    /// A random ID of the directory. If an agent finds its host name in use, it compares this ID
-    /// with the ID of the name's owner. Equal IDs mean a restart or a copied directory.
-    /// Different IDs mean that two agents want the same name.
+    /// A random ID of the directory. A starting agent may find that its host name is already
+    /// registered in the store. If the registration has the same ID, the agent was restarted or its
+    /// directory was copied. If the ID differs, another agent uses the name.
     pub instance: String,
     /// The host that the directory belongs to.
     pub hostname: String,
@@ -73,7 +73,8 @@ pub struct StateIdentity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<String>,
     /// Whether this host's etcd requires a member certificate from its peers. Such a certificate
-    /// marks its owner as a cluster member. This is set only when all members have one.
+    /// marks its owner as a cluster member. The flag is set only after every member has such a
+    /// certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
     /// The cluster flags with which the agent was last started, without secrets. Earlier versions
@@ -154,14 +155,14 @@ impl StateIdentity {
         own.into_iter().flatten().collect()
     }
 
-    /// The first eight characters of the instance ID, for names that people read.
+    /// The first eight characters of the instance ID, for use in human-readable names.
     pub fn short(&self) -> &str {
         self.instance.get(..8).unwrap_or(&self.instance)
     }
 
     /// Whether the etcd data on disk belongs to a different member or cluster. The parameters
-    /// `member` and `cluster` are the IDs found in that data. An ID is checked only if `self` has a
-    /// saved ID to compare it with.
+    /// `member` and `cluster` are the IDs found in that data. They are compared with the IDs in
+    /// `identity.json`. A missing ID in that file counts as a match.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

@@ -160,7 +160,7 @@ impl Deploys {
         self.known.contains_key(&id) || self.unknown.contains(&id)
     }
 
-    /// The newest deploy that was not rolled back. It may be meant for only some hosts.
+    /// The newest deploy that was not rolled back, even if it targets only some hosts.
     pub fn newest(&self) -> Option<(u64, &DeployRecord)> {
         self.iter().rfind(|(_, one)| one.rolled_back.is_none())
     }
@@ -179,9 +179,9 @@ impl Deploys {
 
     /// Decides which deploy a host runs next.
     ///
-    /// If the store has lost the host's current deploy, the host stays on that deploy. The host
-    /// moves on only if a deploy with a higher number targets it, or if an operator has accepted
-    /// the loss (the parameter `accepted`).
+    /// If the host's current deploy is missing from the store, the host keeps running it. The host
+    /// switches only when it gets a deploy with a higher number, or when an operator accepts the
+    /// loss (the parameter `accepted`).
     pub fn next_for(
         &self,
         host: &HostName,
@@ -252,9 +252,9 @@ impl Deploys {
         }
     }
 
-    /// Returns the deploys to roll back. If the parameter `to` is set, these are all active deploys
-    /// with a higher number. Otherwise only the newest active deploy is rolled back, so that its
-    /// hosts go back to their previous deploy.
+    /// Returns the deploys to roll back. If `to` is `Some(5)`, returns all active deploys after
+    /// deploy 5. If `to` is `None`, returns only the newest active deploy, whose hosts then go back
+    /// to their previous deploy.
     ///
     /// # Errors
     /// See [`RollbackRefused`].

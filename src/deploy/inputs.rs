@@ -4,9 +4,9 @@
 
 use super::directory::{Directory, File, digest};
 
-/// The number of hex digits in `Input::address`. The hash only has to rule out accidental
-/// collisions. Deliberate ones do not matter, because anyone who can deploy can already run
-/// commands as root on the host.
+/// The number of hex digits in `Input::address`. This length is enough to prevent accidental hash
+/// collisions. An attacker gains nothing from a deliberate collision, because anyone who can deploy
+/// can already run commands as root.
 const ADDRESS_DIGITS: usize = 32;
 
 /// A file or directory that is named in one of the deploy's graph files.

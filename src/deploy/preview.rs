@@ -32,8 +32,8 @@ const WAITS_MAX: usize = 100;
 pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
-    /// The exports that are published now. For the hosts in [`Self::hosts`], the preview does not
-    /// use these exports, but computes new ones from the graph files.
+    /// The exports that are published now. The preview ignores the published exports of the hosts
+    /// in [`Self::hosts`]. It computes their exports from their graph files instead.
     pub exports: Exports,
     /// For each host, its parsed graph file before and after the deploy.
     pub hosts: BTreeMap<HostName, Programs>,
@@ -129,7 +129,8 @@ fn host_changes(
     [before, after]: [&[Arc<Export>]; 2],
 ) -> HostChanges {
     let mut planner = Planner::default();
-    // If the old program has mistakes, it never ran, so compare with an empty graph.
+    // If the old graph file has errors, the host never ran it. Use an empty graph as the old graph
+    // in that case.
     let old = settled(&mut planner, scene, host, &programs.before, before, Duration::ZERO);
     let old = old.unwrap_or_default();
     let new = settled(&mut planner, scene, host, &programs.after, after, LATER)?;

@@ -131,8 +131,8 @@ impl HostState {
         }
     }
 
-    /// Describes the state for users. The text for a converged host includes the deploy number only
-    /// if that number is not `newest`.
+    /// Describes the state for users. For a converged host, the text omits the deploy number if the
+    /// host runs the deploy `newest`.
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
             HostState::Converged(None) if newest.is_some() => {
@@ -178,9 +178,9 @@ impl HostState {
 
 /// Returns the states of all hosts.
 ///
-/// All hosts that have finished their deploy should see the same exports. A difference means that
-/// an export has not reached every host yet, and may still change a graph. In that case, all these
-/// hosts are reported as [`HostState::Busy`].
+/// All hosts that have finished their deploy should see the same exports. If they do not, an export
+/// is still on its way, and may yet change the graph of a host. All finished hosts are then
+/// reported as [`HostState::Busy`].
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,

@@ -54,9 +54,9 @@ impl FromStr for Step {
 /// Plans a rollout. Returns one entry per step, with the hosts that have the deploy by the end of
 /// that step. An entry of `None` stands for the whole cluster. Steps that add no host are left out.
 ///
-/// To resume a partial rollout of the same content, pass its record as `begun`. The hosts that
-/// already have the content then form an extra first step. If one of these hosts fails, the rollout
-/// stops there, before it reaches any new host.
+/// If an earlier rollout of the same files stopped halfway, pass its deploy record as `begun`. The
+/// plan then starts with an extra step for the hosts that already have these files. If one of these
+/// hosts fails, the rollout stops there, before it reaches any new host.
 ///
 /// # Errors
 /// No host is online.

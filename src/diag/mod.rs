@@ -93,7 +93,8 @@ pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -
     let allowed = (length / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        // Count every candidate towards the work limit, even if it is skipped below.
+        // Reading a candidate counts towards `MAX_COMPARISON_COST`, even if the candidate is then
+        // skipped.
         match work.checked_sub(candidate.len()) {
             Some(rest) => work = rest,
             None => break,

@@ -60,9 +60,9 @@ const HARMLESS: [&str; 53] = [
 
 /// Resource kinds that are safe as headings in a graph file, such as `timer:`.
 ///
-/// To protect secrets, logs normally show the lines under a YAML key only if the key is in
-/// [`HARMLESS`]. These headings are an exception, because they only start a list of resources.
-/// Other kinds, such as `file`, are already in [`HARMLESS`].
+/// Logs normally hide everything below a YAML key that is not in [`HARMLESS`]. That would hide all
+/// resources of these kinds, so their headings are exempt. Other kinds, such as `file`, are already
+/// in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
@@ -145,7 +145,8 @@ impl Indent {
         }
     }
 
-    /// Returns the indentation limit for this line's parent key: the parent must be indented less.
+    /// Returns a limit for finding this line's parent key. Only a key that starts to the left of
+    /// this column can be the parent.
     ///
     /// Usually, the limit is this line's own indentation. For a list item, the limit is one more,
     /// because YAML allows the parent key to start in the same column as the dash.

@@ -28,9 +28,9 @@ impl ConvergenceTimer {
         if self.converged { None } else { Some(self.idle_since?.after(self.idle_time?)) }
     }
 
-    /// Restarts the idle period. A routine check, such as a poll, normally does not interrupt that
-    /// period. The engine calls this method when such a check made a change or ended in a new
-    /// error.
+    /// Restarts the idle period that must pass before the engine reports convergence. Called when a
+    /// routine check, such as a poll, has made a change or ended in a new error. Other routine
+    /// checks count as idle time.
     pub(super) fn restart(&mut self, now: Timestamp, commands: &mut Vec<Command>) {
         self.idle_since = self.idle_since.map(|_| now);
         if std::mem::take(&mut self.converged) {

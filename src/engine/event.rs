@@ -47,8 +47,8 @@ pub enum Event {
     /// Replaces the graph.
     Graph(Arc<Graph>),
     /// Answers [`Command::Watch`]. If `error` is `None`, the watch is active and misses nothing
-    /// from now on. The agent sends `Watching` again in two cases: with an error when it loses the
-    /// watch, and without an error when it replaces the watch.
+    /// from now on. If the agent later loses the watch, it sends this event again with an error. If
+    /// it replaces the watch, it sends the event again without an error.
     Watching {
         /// The watched vertex.
         vertex: VertexId,
@@ -58,8 +58,8 @@ pub enum Event {
     /// The watch reported an event for the resource of this vertex.
     Touched(VertexId),
     /// Another program is writing to the file that the resource manages, or has truncated that
-    /// file. The engine runs the resource, but does not wait for that run before it reports
-    /// convergence. The run delays convergence only if it makes a change or ends in a new error.
+    /// file. The engine runs the resource as a routine check. Such a run delays convergence only if
+    /// it makes a change or ends in a new error.
     Written(VertexId),
     /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
     Finished {

@@ -21,9 +21,9 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // Some resources, such as timers, count each watch event as a change. Every edge
-                // from such a resource refreshes its successor. If a resource gains or loses this
-                // property, its edges must be rebuilt, so return `None`.
+                // Some resources, such as timers, count each watch event as a change. All outgoing
+                // edges of such a resource act as `notify` edges. So if `event_is_change` differs
+                // in the new version, the edges must be rebuilt. Return `None` in that case.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

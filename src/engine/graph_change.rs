@@ -49,9 +49,8 @@ impl Engine {
     }
 
     /// Splits the engine's vertices into those to keep, and those to replace or remove. Both lists
-    /// are sorted by id. A vertex is kept if it is equal in both graphs. The exception is a failed
-    /// vertex with the meta parameter `rewatch`, which asks for a fresh start whenever the graph
-    /// changes.
+    /// are sorted by id. A vertex is kept if it is equal in both graphs. But a failed vertex with
+    /// the meta parameter `rewatch` is replaced whenever any part of the graph changes.
     fn partition_slots(&mut self, new: &Graph) -> (Vec<VertexState>, Vec<VertexState>) {
         let slots = std::mem::take(&mut self.slots);
         let Some(old) = &self.graph else { return (slots, Vec::new()) };

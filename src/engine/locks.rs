@@ -97,9 +97,9 @@ impl Locks {
         });
     }
 
-    /// Returns as many vertices from the front of a lock's queue as the lock has room for. For
-    /// example, a lock with a limit of 3 and one current holder has room for 2 vertices. Each item
-    /// is a pair of ticket and vertex index.
+    /// Returns the waiting vertices that could take this lock now. For example, if the lock allows
+    /// 3 holders and has 1, these are the first 2 vertices in its queue. Each item is a pair of
+    /// ticket and vertex index.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

@@ -208,7 +208,7 @@ impl Engine {
     }
 
     /// Whether a run of this resource has started. A run starts only after all predecessors have
-    /// succeeded, so callers can use this method to wait for the predecessors.
+    /// succeeded. So `true` also tells the caller that the predecessors have succeeded.
     pub fn was_run(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].was_run())
     }
@@ -336,9 +336,9 @@ impl Engine {
         self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
-    /// Whether the engine has no work left. Work means a pending or running vertex, or a scheduled
-    /// retry. Blocked vertices and routine checks are not work. Neither are the retries of a vertex
-    /// that retries forever.
+    /// Whether the engine has no work left. That means that no vertex is pending, running or
+    /// waiting for a retry. The check ignores blocked vertices, routine checks such as polls, and
+    /// scheduled retries of vertices that retry forever.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
         busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0

@@ -1,5 +1,5 @@
-//! Retries of failed runs. A trigger other than a retry, such as a watch event, resets the retry
-//! count of the vertex.
+//! Retries of failed runs. The retry count of a vertex is reset when something else, such as a
+//! watch event, triggers a run.
 
 use std::time::Duration;
 

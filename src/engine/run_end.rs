@@ -54,10 +54,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // A watch event triggered this run. The engine assumed that the previous run had caused
-            // the event, and exempted the event from the rate limit. But this run had work to do or
-            // failed, so the event must have come from outside. Count the event against the rate
-            // limit now.
+            // The watch event that triggered this run skipped the rate limit, because the engine
+            // assumed that the previous run had caused it. But this run found work or failed, so
+            // another program must have caused the event. Count it against the rate limit now.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -82,8 +81,8 @@ impl Engine {
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
-        // echo. No echo is expected if the resource is polled, since it then has no watch. A run
-        // that was itself triggered by an echo does not expect another echo.
+        // echo. Expect that echo, except in two cases: the resource is polled and has no watch, or
+        // an echo triggered this run.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));

@@ -18,8 +18,8 @@ pub(super) struct Timers {
 impl Timers {
     /// Sets the timer of the vertex with index `at` to the time `new`. `None` cancels the timer.
     ///
-    /// The parameter `alarm` is the field in which the vertex remembers when its timer expires.
-    /// This function needs that time to find the old timer, and then updates the field.
+    /// The parameter `alarm` is the vertex's own copy of its timer's expiry time. This function
+    /// uses the copy to find the old timer, and then sets the copy to `new`.
     pub(super) fn set_timer(
         &mut self,
         at: usize,

@@ -57,14 +57,14 @@ pub(super) struct VertexState {
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
     pub(super) reasons: u64,
-    /// How many triggers this vertex has handled. A finished run has handled all triggers that
-    /// arrived before it started. While this count is below the field `reasons`, the vertex must
-    /// run.
+    /// How many triggers this vertex has handled. A run handles all triggers that arrived before
+    /// its start, and this count is updated when the run ends. The vertex needs a run if this count
+    /// is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
     /// The refreshes that this vertex has received and not yet carried out successfully. The key is
-    /// the resource that sent the refresh. The value is the count in the field `reasons` at the
-    /// time when the refresh arrived. A run handles only the refreshes that arrived before it
-    /// started.
+    /// the resource that sent the refresh. The value tells when the refresh arrived: it is a copy
+    /// of the trigger counter `reasons` at that moment. This is needed because a run handles only
+    /// the refreshes that arrived before it started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -170,9 +170,9 @@ impl VertexState {
         &self.vertex.meta
     }
 
-    /// Copies the pending notifications from the previous version of the resource. These are the
-    /// refreshes that the old vertex has not handled, and any change that it has not reported to
-    /// its successors.
+    /// Takes over unfinished work from `old`, the vertex that this vertex replaces. This vertex
+    /// gets the unhandled refreshes of `old`. It also has to notify the successors if `old` made a
+    /// change and has not notified them yet.
     pub(super) fn inherit(&mut self, old: &VertexState) {
         self.refreshes = old.refreshes.keys().map(|from| (from.clone(), 1)).collect();
         self.pending_change = old.has_pending_change();
@@ -274,9 +274,9 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // The event arrived during a run, so postpone it until the run ends. If the run reports
-            // a change, the run itself probably caused the event. In that case, the event will be
-            // exempt from the rate limit.
+            // Postpone the event until the current run ends, because only then is it clear whether
+            // the rate limit applies. If the run reports a change, the run itself probably caused
+            // the event, and the event is exempt.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {

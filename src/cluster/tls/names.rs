@@ -8,13 +8,13 @@ use super::super::address::{Addresses, Url};
 /// The local names and addresses at which every agent reaches its own etcd.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// The suffix of the name that identifies a host in its certificate, as in `h1.host.quorate`. The
-/// CA adds this name itself, and rejects requests for extra names with this suffix. Such names are
-/// never looked up in DNS.
+/// CA adds this name itself. A host cannot request any name with this suffix. Such names are never
+/// looked up in DNS.
 const IDENTITY: &str = ".host.quorate";
 
 /// The extra name that the CA puts into the certificates of etcd members. Members require this name
-/// in each other's certificates. No host can get the name as its identity, because `_member` is not
-/// a valid host name.
+/// in each other's certificates. The name cannot clash with a host's name, such as
+/// `h1.host.quorate`, because `_member` is not a valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
 /// A deployer is a person or program that may deploy. Its certificate identifies it by a name with
@@ -57,9 +57,9 @@ pub fn advertised(addresses: &Addresses) -> Vec<String> {
     names
 }
 
-/// Returns all names and addresses for this host's certificate. `listen` has the IP addresses that
-/// the host's names resolve to. The certificate includes these addresses, because etcd checks a
-/// peer's source address against the peer's certificate.
+/// Returns all names and addresses for this host's certificate. The parameter `listen` holds the IP
+/// addresses that the host's names resolve to. The certificate includes these addresses, because
+/// etcd checks a peer's source address against the peer's certificate.
 pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<String> {
     let mut names = vec![host.to_owned()];
     let behind = listen.iter().filter(|at| !at.ip().is_unspecified()).map(|at| at.ip().to_string());

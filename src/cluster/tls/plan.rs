@@ -54,7 +54,7 @@ impl TlsFlags {
     }
 }
 
-/// The certificate files for the client side or the peer side.
+/// The TLS files for either etcd's client connections or its peer connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
     /// The certificate, with the intermediate certificates up to the CA.
@@ -93,8 +93,8 @@ pub enum Plan {
     Authority,
 }
 
-/// Selects the source of the certificates. `tls` is set if the URLs are `https`. `server` is set if
-/// this host may run etcd.
+/// Selects the source of the certificates. The parameter `tls` says whether the URLs use
+/// `https://`. The parameter `server` says whether this host may run etcd.
 pub fn decide(flags: &TlsFlags, tls: bool, server: bool) -> Result<Plan, TlsError> {
     let needs = |given, missing| Err(TlsError::Needs { given, missing });
     match (&flags.user, &flags.password_file) {

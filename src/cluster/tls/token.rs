@@ -55,9 +55,9 @@ impl Token {
 
     /// Returns the store record for a deployer token.
     ///
-    /// An older agent ignores the record's field `deployer`, and would accept the token as a join
-    /// token. To prevent that, the secret is hashed with a prefix. The older agent hashes without
-    /// the prefix, finds no match, and rejects the token.
+    /// A deployer token must not work as a join token, but older agents ignore the record's field
+    /// `deployer`. So this function adds a prefix to the secret before hashing it. An older agent
+    /// does not add the prefix, gets a different hash, and rejects the token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
@@ -116,8 +116,8 @@ pub struct TokenRecord {
     pub by: String,
     /// The hosts that have used the token.
     pub uses: Vec<Use>,
-    /// The DNS names and addresses that a joining host may have in its certificate even if another
-    /// running host already uses them.
+    /// DNS names and addresses that several hosts may share. A joining host can get a certificate
+    /// for them even if another running host already uses them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
     /// Whether the token is for deployers (machines that deploy without an agent), and not for

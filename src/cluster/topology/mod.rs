@@ -80,9 +80,9 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// Finds the name of the host on which an etcd member runs. Looks first in the nominations,
-    /// which are the controller's instructions to start etcd. Falls back to the member's name, and
-    /// then to its peer URL.
+    /// Finds the name of the host on which an etcd member runs. Looks first for a nomination: the
+    /// record in which the controller asked a host to start this member. Without one, derives the
+    /// host from the member's name, or else from its peer URL.
     pub fn host_of(&self, id: u64) -> String {
         let mut orders = self.records.nominations.iter();
         if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {
@@ -97,8 +97,8 @@ impl Topology {
         found.map(|(host, _)| host.clone()).unwrap_or_default()
     }
 
-    /// The client URL of a member. If the member has not started yet, the URL comes from its
-    /// agent's record.
+    /// The client URL of a member. etcd lists no client URL until the member has started. Until
+    /// then, the URL comes from the [`HostRecord`] of the member's host.
     pub fn url_of(&self, member: &Member) -> Option<String> {
         if let Some(url) = member.client.first() {
             return Some(url.clone());
@@ -142,8 +142,8 @@ impl Topology {
         (!same && !new.list.is_empty()).then_some(new)
     }
 
-    /// Returns the members whose public keys are not in the store yet. A member is left out if its
-    /// agent reports no key, as is the case with an older quorate.
+    /// Returns the members whose public keys are not in the store yet. Agents of older quorate
+    /// versions report no key, so their members are left out.
     pub fn to_note(&self) -> Vec<(u64, MemberRecord)> {
         let up = self.members.iter().filter(|member| self.is_fit(member));
         let open = up.filter(|member| !self.records.noted.contains(&member.id));
@@ -156,9 +156,9 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the store has the public key of every member. If so, it is safe to require member
-    /// certificates from peers. Every quorate version that publishes its key also requests such a
-    /// certificate.
+    /// Whether the store has the public key of every member. If so, all members run a quorate
+    /// version that uses member certificates. etcd can then require such a certificate from its
+    /// peers without locking any member out.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }

@@ -145,8 +145,8 @@ impl ClusterView {
         if let Some(cluster) = &records.cluster {
             self.uuid.clone_from(&cluster.uuid);
         }
-        // Take the leader from the controller's record, since some members do not report which
-        // member leads. The controller runs on the leader's host.
+        // Some members do not report the leader's ID. If the leader is still unknown, use the
+        // controller's host, because the controller always runs on the same host as the leader.
         if let Some(controller) = records.controller.as_ref().map(|one| &one.record)
             && self.leader.is_none()
         {
@@ -174,8 +174,8 @@ impl ClusterView {
         self.quorum && self.note.is_none() && self.members.iter().all(well)
     }
 
-    /// Sets `since` for each member. If a member's state is the same as in `earlier`, `since` keeps
-    /// its old value. Otherwise it becomes `now`.
+    /// Sets `since` for each member. The new value is `now` if the member's state differs from the
+    /// previous view, `earlier`. Otherwise, the old value is kept.
     pub fn remember(&mut self, earlier: &ClusterView, now: u64) {
         for member in &mut self.members {
             let known = earlier.members.iter().find(|one| one.id == member.id);

@@ -75,10 +75,9 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock that this vertex needs but cannot get now. For each lock, the function counts
-    /// the current holders and the waiting vertices that are ahead of this vertex. The lock is
-    /// unavailable if that count reaches the limit. The closure `before` says whether a waiting
-    /// vertex is ahead.
+    /// Returns a lock that this vertex needs but cannot get now. A lock is unavailable if its
+    /// holders, plus the vertices that wait ahead of this vertex, reach the lock's limit. The
+    /// closure `before` says whether a waiting vertex is ahead.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -259,8 +258,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // Polls count as events too. The rate limit may still be delaying the run for a poll,
-            // but that poll is not lost. `is_routine_check` is true in this case.
+            // A poll counts as an event too, and the rate limit may still be delaying its run. Such
+            // a poll is not lost, so accept a vertex with a pending routine check.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

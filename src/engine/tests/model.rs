@@ -49,10 +49,9 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket for the rate limit. Instead of counting tokens, it stores the time that refilling
-/// them would take. For example, at one token per second, two tokens are stored as 2 seconds. The
-/// field `level` holds this time in nanoseconds, and is negative after tokens were taken in
-/// advance.
+/// A token bucket for the rate limit. The field `level` measures the tokens as a time, in
+/// nanoseconds. For example, if the bucket gains one token per second, a level of 2 seconds means
+/// two tokens. The level is negative if a token was taken from an empty bucket.
 struct Tokens {
     limit: Limit,
     level: i128,
@@ -85,8 +84,8 @@ impl Tokens {
     }
 }
 
-/// One version of a resource. The `u64` fields are readings of the model's clock, which advances
-/// with each event.
+/// The model's state for one version of a resource. The `u64` fields are logical timestamps, from a
+/// counter that grows with each event.
 pub(super) struct ModelVertex {
     pub(super) vertex: VertexId,
     pub(super) spec: Vertex,

@@ -283,8 +283,8 @@ impl Schedule {
 
     /// Picks a vertex that has no active watch, and reports to the engine that the watch is set up.
     ///
-    /// If there is no such vertex, this function sometimes repeats the report for an active watch.
-    /// A real agent sends such a repeat after it has replaced a watch.
+    /// If all watches are active, this function sometimes reports one of them a second time. A real
+    /// agent does the same after it has replaced a watch.
     fn arm(&mut self, pick: usize) -> Result<(), String> {
         let vertices = self.model.vertices();
         let unarmed: Vec<_> = vertices.iter().filter(|(_, armed)| !armed).collect();

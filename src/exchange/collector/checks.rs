@@ -17,8 +17,8 @@ use crate::kind::{FieldDef, FieldType, Kind, Power, str_field};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
-/// Whether `path` can escape from the directory `within`. Even `a/..` can escape, because `a` may
-/// be a symbolic link.
+/// Whether `path` could lead outside the directory `within`. Any `..` counts as an escape, even in
+/// `a/..`, because `a` may be a symbolic link.
 ///
 /// If `within` is `/srv/`, the path `/srv` also counts as an escape. In quorate, a path without a
 /// trailing slash denotes a file. So an export with that path could replace the directory with a
@@ -31,8 +31,8 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
     }
 }
 
-/// Rejects an export that sets the mode, owner or group of the rule's target directory (the
-/// parameter `within`). An export may set them for paths below that directory.
+/// Rejects an export that sets the mode, owner or group of `within` itself, which is the rule's
+/// target directory. Exports may set these fields only for paths inside that directory.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {

@@ -67,8 +67,8 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
 }
 
 /// Makes one resource from candidates with the same kind and name. If their fields differ, the
-/// rule's `conflict` setting chooses the winner. Without a winner, the candidate that matches the
-/// currently applied resource stays in effect. If no candidate matches, returns `None`.
+/// rule's `conflict` setting chooses the winner. If the setting chooses none, the candidate that
+/// this host already applies wins. If there is no such candidate either, returns `None`.
 fn among_exporters(
     group: &[Candidate],
     applied: &[Collected],

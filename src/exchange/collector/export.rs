@@ -1,6 +1,6 @@
 //! The input and the output of a collect rule: an export, and the candidate resource that the rule
-//! makes from it. A rule cannot use sealed (encrypted) fields in conditions, names or paths,
-//! because all three appear in logs and error messages.
+//! makes from it. Conditions, names and paths appear in logs and error messages, so a rule cannot
+//! use sealed (encrypted) fields in them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -45,9 +45,9 @@ pub(super) fn opened(
 /// export's sealed (encrypted) fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// The template variables including the decrypted data, or `None` if nothing was decrypted.
-    /// Decrypted data must not leak into logs. So only the templates of secret fields may use these
-    /// variables, because secret fields are never printed.
+    /// The template variables including the decrypted data, or `None` if nothing was decrypted. A
+    /// template gets these variables only if it sets a field that may hold a secret. Such fields
+    /// are never printed, so decrypted data cannot leak into logs.
     pub(super) opened: Option<Vars<'a>>,
 }
 

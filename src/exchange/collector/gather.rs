@@ -84,9 +84,9 @@ fn one(
 }
 
 /// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. For
-/// a dangerous kind such as `exec`, the list must contain `power`. Such a kind also needs
-/// `unauthenticated` if any exporting host is not authenticated. Rules without `gather` need the
-/// same entries.
+/// a dangerous kind such as `exec`, the list must contain `power`. If any host that exports such a
+/// kind is not authenticated, the list must also contain `unauthenticated`. The same requirements
+/// apply to rules without `gather`.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -160,15 +160,15 @@ fn make(
 }
 
 /// Finds the first export that makes a template fail with `error`. The closure `render` renders the
-/// template for a list of exports, and returns the error, if any. The search calls the closure with
-/// prefixes of `exports`, including the empty prefix.
+/// template for a list of exports, and returns the error, if any. A binary search calls the closure
+/// with the first N exports, where N can be 0.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Blame an export only if the template failed on an undefined value. Variables that start with
-    // `me.` are an exception: they describe this host, not an export.
+    // An export can be the cause only if the error is about an undefined variable. Rule out the
+    // `me.` variables, because they describe this host.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

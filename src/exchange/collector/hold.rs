@@ -284,8 +284,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 /// Whether this resource comes only from hosts whose exports must be ignored. That applies to a
 /// decommissioned host, and to a host whose export is denied by the export policy.
 ///
-/// The policy check needs the export's name, but only the resource's name is known here. The two
-/// names can differ if the rule renames or gathers exports, so the check is skipped for such rules.
+/// The policy is not checked if the rule renames or gathers exports. The check needs the export's
+/// original name, and the resource of such a rule may have a different name.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -322,8 +322,8 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 
 /// Keeps the resources whose exports have disappeared, for rules with `gone: freeze`.
 ///
-/// An export can also be missing from `candidates` because it was rejected. The rule gives up the
-/// resource if the export was rejected for one of these reasons:
+/// An export can also be missing from `candidates` because it was rejected. This host stops
+/// managing the resource if the reason for the rejection is one of these:
 /// - The path is forbidden (XC04).
 /// - The rule lacks an `allow` entry (XC06).
 /// - The export is excluded, for example by the export policy (XC14).

@@ -93,9 +93,9 @@ pub(super) struct Sorted<'a> {
 
 impl<'a> Sorted<'a> {
     /// Groups the exports by what the rules decided. An export can become a resource of its own, be
-    /// combined with other exports (`gather`), or not be applied. A rule with a `wait` setting may
-    /// still be ignoring the latest changes. For such a rule, the function uses the earlier
-    /// decisions, which the caller passes in `waiting`.
+    /// combined with other exports (`gather`), or not be applied. The parameter `waiting` lists the
+    /// rules that are delaying a change because of their `wait` setting. For these rules, the
+    /// function uses the older decisions in `waiting` instead of those in `judged`.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -138,8 +138,8 @@ impl<'a> Sorted<'a> {
                 // - `held` in all other cases.
                 //
                 // An excluded export (XC14), such as one that the policy denies, always goes into
-                // `held`. The function `hold::freeze` reads only that list. If it missed the
-                // export, a rule with `gone: freeze` would keep managing the resource.
+                // `held`. `hold::freeze` must find the export there. Otherwise, a rule with
+                // `gone: freeze` would keep managing the excluded resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

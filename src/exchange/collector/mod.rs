@@ -102,7 +102,7 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// Returns the value for a list of exports that may be incomplete, such as a saved copy. An
+    /// By default, the list of exports is treated as possibly incomplete, like a saved copy. An
     /// export that is missing from such a list does not count as withdrawn.
     fn default() -> Self {
         KnownExports { now: false, once: true }
@@ -126,8 +126,8 @@ pub struct Collector {
     /// Everything that the local graph file manages, such as paths and store keys. Computed on
     /// first use.
     occupied: Arc<OnceLock<Occupied>>,
-    /// Resources that were collected before the agent restarted. They must be removed when no host
-    /// exports them any more.
+    /// The removals that the agent saved before it restarted. Each one undoes a collected resource,
+    /// and is applied when no host exports that resource any more.
     pending_removals: Vec<Collected>,
 }
 
@@ -384,8 +384,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // This line must come after `removal::remove`. An entry in `held` can prevent the removal
-        // of a resource. Exports that are encrypted for other hosts must not have that effect.
+        // Add these exports only after `removal::remove`, because any entry in `held` can block a
+        // removal. An export that is encrypted for other hosts must not block a removal.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

@@ -95,9 +95,9 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
     edges
 }
 
-/// The number of edges that the rule would add. This is the product of two numbers: how many
-/// resources the rule makes, and how many resources the rule refers to. Exporting hosts can
-/// increase both numbers.
+/// The number of edges that the rule would add. For example, a rule that collects 10 resources and
+/// orders them before 3 others adds 30 edges. Both numbers can grow when hosts export more
+/// resources.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
     made_by(&rule.id, resources).len().saturating_mul(others)
@@ -136,8 +136,8 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
                 last = before;
             }
             way.reverse();
-            // Move the last vertex to the front, so that the reported cycle begins with the new
-            // edge.
+            // A new edge from `to` to `from` would turn this path into a cycle. Move `to` to the
+            // front, so that the reported cycle begins with that edge.
             way.rotate_right(1);
             return Some(way);
         }

@@ -107,9 +107,9 @@ impl HeldExport {
             // A name with control characters is always rejected, so no earlier version of such an
             // export can have been applied.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
-            // XC12 means an unknown kind or an unknown record format. An export of an unknown kind
-            // was never applied. If the kind is known, only the format is new. This agent may then
-            // have applied an earlier version of the export.
+            // XC12 means an unknown kind or an unknown record format. This agent cannot have
+            // applied an export of an unknown kind. But if only the format is unknown, the agent
+            // may have applied the export earlier, in an older format.
             ReasonCode::Xc12 => kind::find(self.id.kind()).is_some(),
             _ => false,
         }

@@ -4,8 +4,8 @@
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
-//! - An export was rejected, for example because a template failed. The resource may belong to that
-//!   export, and an error must not cause a removal.
+//! - The resource may come from an export that was rejected, for example because a template failed.
+//!   An error must not cause a removal.
 //! - Another resource on this host manages the same object.
 //! - The rule was edited and no longer covers the resource, for example because `within` has
 //!   changed. A rule may remove only resources that it could also create.
@@ -163,9 +163,9 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // Perhaps the export of this resource was not withdrawn, but rejected by this host. Look for it
-    // in `held`, by kind and exporting host. The name is no help: the rule can rename exports, and
-    // may have been edited since it collected the resource.
+    // The export of this resource may still exist. If this host has rejected it, it is in `held`.
+    // Search by kind and exporting host, not by name: a rule can rename exports, so editing the
+    // rule can change the name.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -196,8 +196,8 @@ fn removal(
 /// `state: absent`.
 ///
 /// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
-/// - This host exported the resource. Its own exports can be missing from the store after a
-///   restart, until the agent publishes them again.
+/// - This host exported the resource. After a restart, this host's own exports can look withdrawn
+///   until the agent publishes them again.
 /// - The removal has a field that may be secret. Secrets must not reach the disk.
 ///
 /// The result also keeps the unfinished removals from the previous list, the parameter `before`.

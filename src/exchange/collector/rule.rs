@@ -90,7 +90,7 @@ impl CompiledRule {
         format!(" ({})", self.declared.label())
     }
 
-    /// Checks that the resource's path is inside the directory of the rule. `given` holds the
+    /// Checks that the resource's path is inside the rule's target directory. `given` holds the
     /// fields that the exporting host chose.
     pub(super) fn contains(
         &self,
@@ -104,9 +104,9 @@ impl CompiledRule {
                 let text = format!("the path {} is outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // The rule sets the path, so the rule's author is responsible for where it points. The
-            // export may then set a mode, owner or group even on the rule's target directory. If
-            // the rule does not set the path, the function `rights` rejects such an export.
+            // Normally, `rights` rejects an export that sets the mode, owner or group of the target
+            // directory itself. Skip that check if the rule sets the path, because the rule's
+            // author is then responsible for the path.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {

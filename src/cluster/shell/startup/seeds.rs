@@ -29,7 +29,8 @@ impl Names {
         Names(urls.chain([host.to_string()]).collect())
     }
 
-    /// Whether this is a name of the host, with or without its domain.
+    /// Whether `name` is one of this host's names. The domain is ignored, so `h1.example.com`
+    /// matches `h1`.
     fn has(&self, name: &str) -> bool {
         let first = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
         self.0.iter().any(|own| first(own) == first(name))
@@ -99,8 +100,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     }
 }
 
-/// Whether this host has the address. The function tries to bind a socket to the address, since
-/// this works only for local addresses.
+/// Whether `address` belongs to this host. Only a local address can be bound, so the function tests
+/// it by binding a socket.
 fn is_here(address: IpAddr) -> bool {
     TcpListener::bind((address, 0)).is_ok()
 }

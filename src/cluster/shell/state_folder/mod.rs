@@ -202,8 +202,9 @@ impl StateFolder {
         Err(StartError::OfCluster { folder: self.path().into(), options })
     }
 
-    /// Returns the inode number of the lock file, which distinguishes this directory from a copy.
-    /// Returns an empty string if the number cannot be read.
+    /// Returns the inode number of the lock file. A copy of the state directory has a different
+    /// number, so the number tells the original from the copy. Returns an empty string if the
+    /// number cannot be read.
     pub fn place(&self) -> String {
         self.taken.lock.metadata().map(|file| file.ino().to_string()).unwrap_or_default()
     }
@@ -390,8 +391,8 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that says who holds the lock.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // An agent that fails to start may remove its lock file. If that happens just after this agent
-    // has opened the file, the lock is worthless, and the loop tries again.
+    // An agent that fails to start may remove its lock file. If we opened the file just before
+    // that, we lock a deleted file, which keeps no other agent out. The loop then tries again.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.
@@ -462,13 +463,13 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
 }
 
 /// Searches `root` for the state directory that this machine used before its host name changed.
-/// Ignores directories that were used with `--hostname`, since their names do not depend on the
-/// machine's host name.
+/// Skips the directories of agents that ran with `--hostname`, because renaming the machine does
+/// not affect these agents.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {
-        // Without a machine ID, as in a container, it is unknown which directories belong to this
-        // machine.
+        // The machine ID tells which directories belong to this machine. Give up if there is no ID,
+        // for example in a container.
         return None;
     }
     // Skip locked directories: another agent is using them.

@@ -105,8 +105,8 @@ impl Authority {
         self.special(name, said, public, validity)
     }
 
-    /// Signs the public key of the next CA. A host that trusts the current CA can then verify the
-    /// next CA.
+    /// Signs the public key of the new CA that will replace this CA. The signature proves to hosts
+    /// that they can trust the new CA.
     pub(super) fn confirm(&self, public: &[u8], validity: Validity) -> Result<String, String> {
         let said = (ExtendedKeyUsagePurpose::ServerAuth, &[CONFIRMED][..]);
         self.special("authority", said, public, validity)
@@ -132,8 +132,8 @@ impl Authority {
     }
 }
 
-/// Returns the parameters of the CA's certificate. They are derived from the key, so a host needs
-/// only the key to issue certificates.
+/// Returns the parameters of the CA's certificate. The parameters depend only on the CA's key. So
+/// any host with that key can rebuild them and issue certificates.
 fn params(key: &KeyPair) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     let hash = digest(key.public_key_raw());

@@ -24,8 +24,8 @@ fn is_member(role: Role) -> bool {
 }
 
 /// Fetches the CA's key. If this host is a voter, also runs the server that issues certificates.
-/// Runs until this future is dropped. A learner needs the key too, because the learner may become
-/// the last surviving member.
+/// Runs until this future is dropped. Learners fetch the key too, so that it is not lost if all
+/// voters fail.
 pub(super) async fn hold(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     if status.wait_for(|status| is_member(status.role)).await.is_err() {
@@ -40,7 +40,8 @@ pub(super) async fn hold(agent: &Arc<Context>) {
     tokio::join!(serves, revoked::follow(agent), take_again(agent), enter(agent));
 }
 
-/// Fetches the CA's key if it is missing. Then gets a member certificate.
+/// Fetches the CA's key if it is missing. Then gets a certificate that marks this host as an etcd
+/// member.
 async fn take(agent: &Context) {
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
@@ -48,9 +49,9 @@ async fn take(agent: &Context) {
             tokio::time::sleep(AGAIN).await;
         }
     }
-    // An etcd member needs a certificate that contains the name `names::MEMBER`. That name is
-    // missing if the certificate came from a voter that runs an older quorate. This host now has
-    // the CA's key, so it can replace such a certificate itself.
+    // An etcd member needs a certificate that contains the name `names::MEMBER`. Older quorate
+    // versions issue certificates without that name. If this host got such a certificate, it can
+    // now use the CA's key to issue itself a new one.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
@@ -69,8 +70,8 @@ async fn take_again(agent: &Context) {
 
 /// Records the digest of this host's public key in the store. A certificate can be revoked only if
 /// its key is recorded. Normally, a voter writes the record when it issues a certificate. But a
-/// host that holds the CA's key may have issued its own certificate, so it writes the record
-/// itself.
+/// host with the CA's key can issue its own certificate without asking a voter. This function
+/// writes the record for such a host.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()

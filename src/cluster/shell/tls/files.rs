@@ -44,7 +44,7 @@ impl Material {
         check::certificates(cert.as_bytes()).ok()?.first().and_then(check::validity)
     }
 
-    /// Checks that the certificate is valid for `name`, using the trusted CAs in this value.
+    /// Checks that this host's certificate is valid for `name`, and was issued by a trusted CA.
     pub(super) fn check(&self, name: &str, now: u64) -> Result<(), Fault> {
         let (cert, _) =
             self.own.as_ref().ok_or_else(|| Fault::Other("there is no certificate".into()))?;
@@ -55,8 +55,8 @@ impl Material {
     }
 }
 
-/// Reads a set of files, and checks the dates, the key and the CA. Also checks that the certificate
-/// is valid for each of `names`.
+/// Reads a certificate, its key and the trusted CAs from files. The certificate must match the key,
+/// come from a trusted CA, and be valid at the time `now` for each of `names`.
 pub(super) fn load(
     flags: Flags,
     files: &Files,
@@ -97,9 +97,9 @@ pub(super) fn load_client(
         }
         Err(why) => return Err(bad(why.to_string())),
     }
-    // rustls cannot verify a certificate without a name. So if `names` is empty, pass a placeholder
-    // and ignore the mismatch. The issuer and the dates are still verified, because rustls checks
-    // them before the name.
+    // To verify a certificate, rustls needs a host name to compare it with. If `names` is empty,
+    // pass "localhost" and ignore the resulting name error. The issuer and the dates are still
+    // verified, because rustls checks them before the name.
     let asked = if names.is_empty() { &["localhost".to_owned()] } else { names };
     for name in asked {
         match check::judge(&chain, Arc::clone(&roots), name, now) {

@@ -52,11 +52,12 @@ impl Asker {
     /// issuer.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
         if names::of_deployer(host).is_some() {
-            // A deployer has a client certificate, which would fail the server name check below.
-            // Instead, require that the deployer's name is the only name in the certificate.
+            // The check below accepts only server certificates, but a deployer has a client
+            // certificate. For a deployer, check that the certificate contains the deployer's name
+            // and no other name.
             //
-            // Older quorate versions let a host request a deployer's name as an extra name in its
-            // certificate. Requiring a single name keeps such a host from posing as the deployer.
+            // With older quorate versions, a host could add a deployer's name to its own
+            // certificate. If we allowed other names, that host could pose as the deployer.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -80,9 +81,8 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether the connection comes from an address that `name` resolves to. If the connection
-    /// comes from this machine, `name` may resolve to any address of this machine. Agents on one
-    /// machine share all its addresses, so the source address cannot tell them apart.
+    /// Whether `name` resolves to the sender's source address. For a sender on this machine, any
+    /// local address counts as a match, because all agents on a machine share its addresses.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -118,8 +118,9 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
 }
 
 /// Returns the DNS names and addresses that the operator listed with `--shared` when creating this
-/// join token. Several hosts may have them in their certificates, for example behind NAT. The token
-/// itself is checked later, before a certificate is issued.
+/// join token. These names may appear in the certificates of several hosts, such as hosts behind
+/// one NAT address. This function does not check that the token is valid. That happens later,
+/// before a certificate is issued.
 pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);
     let record: Option<TokenRecord> =

@@ -55,11 +55,12 @@ impl Credentials {
         Err(failed)
     }
 
-    /// Accepts an issued certificate after checking it.
+    /// Verifies the certificate that a voter has issued to this host, and starts to use it.
     pub(super) fn accept(&self, grant: Grant) -> Result<(), String> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let own = Some((grant.certificate, asking.key.clone()));
-        // If the host trusts the issuer already, its set of trusted CAs stays the same.
+        // Keep the current list of trusted CAs if one of them issued the new certificate.
+        // Otherwise, trust the CA in the response.
         let known = self.material().map(|known| Material { own: own.clone(), ..known });
         let holds = |one: &Material| one.check(&names::identity(&self.host), now_seconds()).is_ok();
         let material = known.filter(holds).unwrap_or(Material { authority: grant.authority, own });

@@ -42,9 +42,9 @@ pub async fn mint(
 
 /// Creates a token for joining or for deploying.
 ///
-/// The parameter `shared` lists DNS names and addresses that several hosts may use. A host with
-/// this token can get them into its certificate even if another running host already uses them.
-/// Normally, such a request is rejected.
+/// The parameter `shared` lists DNS names and addresses that several hosts may use. Normally, a
+/// host cannot get a certificate for a name that another running host uses. With this token, it can
+/// do so for the names in `shared`.
 pub(in crate::cluster::shell) async fn mint_shared(
     store: &dyn Store,
     state: &Path,
@@ -96,8 +96,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     }
 }
 
-/// Issues a certificate that lets this host act as etcd's `root`. The new certificate has the same
-/// key and the same expiry time as the certificate in `material`.
+/// Issues a certificate with which this host can log in as the etcd user `root`. The new
+/// certificate has the same key and the same expiry time as the certificate in `material`.
 pub(super) fn operator(material: &Material, key: &Secret) -> Option<String> {
     let authority = Authority::load(material.authority.clone(), key).ok()?;
     let public = authority::public(&material.own.as_ref()?.1).ok()?;

@@ -157,8 +157,9 @@ impl Credentials {
     }
 
     /// Creates a certificate with which an administrator can run etcdctl as the etcd user `root`.
-    /// Returns the paths of the certificate and its key. Existing files are reused if their
-    /// validity period matches that of this host's certificate.
+    /// Returns the paths of the certificate and its key. The certificate has the same validity
+    /// period as this host's own certificate. If the files already hold such a certificate, they
+    /// are reused.
     pub(super) fn save_operator(&self) -> io::Result<[PathBuf; 2]> {
         let files = [self.folder.join(OPERATOR_CERT), self.folder.join(OPERATOR_KEY)];
         let stored = std::fs::read(&files[0]).ok().and_then(|pem| check::certificates(&pem).ok());
@@ -302,7 +303,8 @@ pub(super) fn given(state: &Path) -> Files {
     own_files(&folder(state))
 }
 
-/// Starts TLS for this URL with the host's own certificate. Returns `None` if that fails.
+/// Performs a TLS handshake over `stream` with the server at `url`, and presents this host's
+/// certificate. Returns `None` if the handshake fails.
 pub(super) async fn open(
     stream: TcpStream,
     url: &Url,

@@ -142,9 +142,9 @@ fn of_authority(
     Ok(())
 }
 
-/// Whether the CA was replaced while this host was off. That is the case if the join token names a
-/// newer CA than the one that issued this host's certificate. Returns false if the token file is
-/// missing.
+/// Whether the CA was replaced while this host was off. The join token reveals this, because it
+/// contains the hash of a CA. The result is true if that CA is newer than the issuer of this host's
+/// certificate. Returns false if the token file is missing.
 fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags) -> bool {
     let Ok(Some(token)) = token(flags) else { return false };
     let older = std::fs::read_to_string(credentials.folder.join(REPLACED)).unwrap_or_default();

@@ -30,8 +30,8 @@ const LOGIN: Duration = Duration::from_secs(5);
 /// certificate only after the client has finished the handshake.
 const SECOND_THOUGHTS: Duration = Duration::from_millis(300);
 
-/// This host's credentials for probing a seed. The field `trusted` is a phrase for error messages,
-/// such as "the CAs in --trusted-ca-file ca.pem".
+/// This host's credentials for probing a seed. The field `trusted` describes the trusted CAs for
+/// error messages, for example "the CAs in --trusted-ca-file ca.pem".
 pub(super) struct Shown<'a> {
     pub(super) material: Option<&'a Material>,
     pub(super) trusted: &'a str,

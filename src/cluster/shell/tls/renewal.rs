@@ -117,9 +117,8 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
 
 /// Requests a certificate that marks this host as an etcd member. Runs before etcd starts.
 ///
-/// If the answering voter runs an older quorate, this host gets an ordinary host certificate
-/// instead. That is enough: members accept ordinary certificates as long as any voter runs an older
-/// quorate.
+/// A voter with an older quorate version issues a certificate without that mark. This does no harm,
+/// because members require the mark only after all voters have been upgraded.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -143,9 +142,9 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
 /// Makes the local etcd require a member certificate from its peers, as soon as that is safe. The
 /// setting takes effect when etcd next starts.
 ///
-/// Older quorate versions never request a member certificate, and would be locked out. Those
-/// versions also do not write their public key to the store. So this function first waits until the
-/// store has the public key of every member.
+/// Members with an older quorate version have no member certificate, and would be locked out. They
+/// can be recognized because their public keys are missing from the store. So this function first
+/// waits until the store has the public key of every member.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -161,9 +160,9 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
             // Before requiring member certificates from peers, make sure that no host runs an older
-            // quorate. Older versions never request a member certificate. They can be recognized by
-            // the missing public key in their host record. Check all hosts, because any of them may
-            // become a member later.
+            // quorate. Older versions never request a member certificate. A host runs an older
+            // version if its `HostRecord` has no public key. Check all hosts, because any of them
+            // may become a member later.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

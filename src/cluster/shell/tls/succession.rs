@@ -68,8 +68,8 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
     let mut trusted = trusted(&material.authority)?;
     if !trusted.iter().any(|one| one.0 == new) {
         if !is_confirmed(&record, &material) {
-            // The record proposes a new CA, but lacks the approval of a CA that this host trusts.
-            // So the record is forged, or left over from an earlier CA replacement. Ignore it.
+            // The record names a new CA, but no trusted CA has signed the new CA's key. So the
+            // record is forged, or left over from an earlier CA replacement. Ignore it.
             return Ok(());
         }
         // Every member fetches the new CA's key now, in case the host that created the key fails
@@ -194,9 +194,10 @@ impl Credentials {
 
     /// Adds these CAs to the file that lists the replaced CAs.
     ///
-    /// The list lets a restarting agent recognize an outdated join token. A token names a CA. If a
-    /// different CA issued the host's certificate, the agent normally discards the certificate and
-    /// joins again. But if the token's CA is on the list, the agent keeps the certificate.
+    /// The list lets a restarting agent recognize an outdated join token. Suppose the token names
+    /// one CA, but another CA issued the host's certificate. Normally, the agent concludes that the
+    /// certificate is outdated, and joins again. But if the token's CA is on the list, it is the
+    /// token that is outdated, and the agent keeps the certificate.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();

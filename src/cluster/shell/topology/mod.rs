@@ -110,9 +110,9 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
-        // If the last watch failed, the store may be rejecting this host. So test the store with a
-        // read before watching again. If the store rejects a read, the call fails immediately. A
-        // watch would instead keep retrying.
+        // After a failed watch, check with a read that the store still accepts this host. A read
+        // suits this check because a rejected read fails immediately, while a rejected watch keeps
+        // retrying.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {

@@ -66,8 +66,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let mut known = agent.folder.remembered_endpoints();
     let mut met = Vec::new();
     if known.is_empty() {
-        // List the members now, so that the status can name them even if they all stop before the
-        // first probe.
+        // The first probe is delayed, and all members might stop before it runs. Fetch the member
+        // list now, so that the status can still show them.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
         drop(timeout(FORMS, agent.signals.asked.notified()).await);
@@ -93,9 +93,9 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             }
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
-                // Report that this host is no longer a member. Repeat this after every probe,
-                // because the membership state machine ignores the report while it is starting
-                // etcd.
+                // Notify the membership state machine that this host was removed from the cluster.
+                // The state machine ignores notifications while it starts etcd, so repeat the
+                // notification after every probe.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {
@@ -155,12 +155,12 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
     }
 }
 
-/// Whether this host was removed from the cluster, although the local etcd has not noticed. Suppose
-/// all other members have changed their addresses. The local etcd then cannot reach any of them. It
-/// would never learn of a removal, and would wait for a leader forever.
+/// Whether this host was removed from the cluster, although the local etcd has not noticed. This
+/// can happen if all other members have changed their addresses. The local etcd then cannot reach
+/// them, never learns of its removal, and waits for a leader forever.
 ///
-/// Any one voter may lag and return an old member list. So a quorum of voters must confirm the
-/// removal: every quorum includes a voter that knows the latest change.
+/// A single voter may return an outdated member list. So the function needs answers from a quorum
+/// of voters, because at least one of them has the current list.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);
@@ -197,8 +197,8 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
 }
 
 /// Returns the current state of the cluster. If no member answers, the result lists the last known
-/// members as unreachable, with a note that says so. If no members are known yet, they are taken
-/// from the parameter `met`: the member list from the first contact with the cluster.
+/// members as unreachable, with a note that says so. Before the first successful probe, the last
+/// known members are those in `met`, which the caller fetched at startup.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
     let expected = identity.cluster_id?;
