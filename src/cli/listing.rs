@@ -102,8 +102,8 @@ fn names(list: &Value) -> String {
     replace_control_characters(&names.join(", "))
 }
 
-/// Replaces control characters, so that text from other hosts cannot control the terminal or add
-/// lines.
+/// Replaces control characters. Otherwise, text from another host could send escape sequences to
+/// the terminal or insert line breaks.
 fn replace_control_characters(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

@@ -1,5 +1,5 @@
-//! Flags of `mgmt run` 0.0.21 that have no function in quorate. They are accepted with a warning
-//! that names the replacement.
+//! Flags of `mgmt run` 0.0.21 that quorate accepts only for compatibility. Each flag causes a
+//! warning that says what to use instead.
 
 use std::path::PathBuf;
 

@@ -157,8 +157,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Returns the exit code after writing output. A pipe that the reader has closed does not count as
-/// an error.
+/// Returns the exit code after writing output. A broken pipe, as in `quorate ... | head`, does not
+/// count as an error.
 fn exit_after(written: std::io::Result<()>) -> ExitCode {
     match written {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {

@@ -405,9 +405,9 @@ fn start_logging(format: LogFormat) {
     }
 }
 
-/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. Unknown
-/// words are invalid, because `tracing` would take such a word for a module name and show only that
-/// module's messages.
+/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. An
+/// unknown word, such as the typo `degub`, is invalid. `tracing` would treat the word as a module
+/// name and hide the messages of all other modules.
 fn is_directive(text: &str) -> bool {
     const LEVELS: [&str; 11] =
         ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];
@@ -433,9 +433,11 @@ fn is_directive(text: &str) -> bool {
     }
 }
 
-/// Creates the log filter. Each run of a resource has a `tracing` span. The text format hides this
-/// span, because the messages already name the resource. The span is shown if the user's filter
-/// (`wanted`) contains `quorate::run`.
+/// Creates the log filter. `wanted` is the filter that the user has set.
+///
+/// The agent opens a `tracing` span whenever it runs a resource. Text logs hide that span, because
+/// their messages already name the resource. To see the span, the user adds `quorate::run` to the
+/// filter.
 fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     let default = "quorate=info,warn";
     let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);

@@ -1,5 +1,5 @@
-//! Shared code for the commands about hosts and exports. It sends requests to an agent and prints
-//! the results.
+//! Helpers for commands such as `quorate host` and `quorate exports`. The helpers send requests to
+//! an agent and print the results.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -30,7 +30,7 @@ impl CommandError {
         CommandError { code: EXIT_FAILED, sentence: sentence.into() }
     }
 
-    /// A failure whose message was printed already.
+    /// Creates an error without a message. Use it if the command has already printed the message.
     pub(super) fn already_printed() -> Self {
         CommandError::failed("")
     }

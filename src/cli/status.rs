@@ -147,8 +147,8 @@ fn resources(status: &Value) -> impl Iterator<Item = &Value> {
 fn render(status: &Value) -> String {
     let mut out = String::new();
     let mut line = |key: &str, value: String| {
-        // Replace control characters, so that text from other hosts cannot control the terminal or
-        // add lines.
+        // Replace control characters. Otherwise, text from another host could send escape sequences
+        // to the terminal or insert line breaks.
         let value = value.replace(char::is_control, "\u{fffd}");
         // Writing to a string cannot fail.
         let _written = writeln!(out, "{key:<10} {value}");
@@ -236,7 +236,8 @@ fn deploys(status: &Value) -> String {
         0 => format!("none: {}", hosts.join(" ")),
         id => format!("{id}: {}", hosts.join(" ")),
     };
-    // Omit this line of the status if no host runs a deploy.
+    // If no host runs a deploy, return an empty string, so that the status shows no line about
+    // deploys.
     let some = hosts.keys().any(|id| *id > 0);
     if some { hosts.iter().rev().map(one).collect::<Vec<_>>().join(", ") } else { String::new() }
 }
@@ -263,7 +264,8 @@ fn cluster_line(cluster: &Value) -> String {
     let members = cluster["members"].as_array().map_or(&[][..], Vec::as_slice);
     let voters = members.iter().filter(|one| one["role"] == "voter").count();
     let up = members.iter().filter(|one| one["role"] == "voter" && one["up"] == true).count();
-    // After a restart, the desired size is unknown until there is a quorum.
+    // After a restart, the agent does not know the desired number of voters until the cluster has a
+    // quorum.
     let wanted = cluster["desired"].as_u64().map(|n| format!(", desired {n}")).unwrap_or_default();
     format!("{up} of {} up{wanted}, leader {}", counted(voters, "voter"), text(cluster, "leader"))
 }

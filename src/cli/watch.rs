@@ -21,8 +21,8 @@ use crate::agent::tell;
 /// The size limit for one status in bytes. The agent sends each status as one line of JSON. The
 /// limit is enough for several hundred thousand resources.
 const LINE_BYTES_MAX: u64 = 64 << 20;
-/// How often the SINCE and RETRY columns are redrawn on a terminal. This needs no request to the
-/// agent.
+/// How often the SINCE and RETRY columns are redrawn on a terminal. A redraw reuses the last status
+/// and does not contact the agent.
 const AGE_INTERVAL: Duration = Duration::from_secs(1);
 /// The assumed height of a terminal that does not report its size.
 const DEFAULT_ROWS: u16 = 24;
@@ -145,8 +145,8 @@ impl<'a> Screen<'a> {
         } else if self.view.json {
             text
         } else {
-            // Ignore elapsed times in the comparison, so that a line is not printed again only
-            // because time has passed.
+            // Compare the lines without their elapsed times. Otherwise, a line would be printed
+            // again whenever its time changes, say from `5s` to `6s`.
             new_lines(&text, &self.view.show(status, 0), &mut self.shown)
         };
         let mut stdout = std::io::stdout().lock();
@@ -155,9 +155,9 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the lines of `text` that the previous status did not have. A line must not count as new
-/// merely because an elapsed time in it has changed. So the function compares the lines of `keys`,
-/// which is the same text without those times.
+/// Returns the lines of `text` that the previous status did not have. Elapsed times such as `5s`
+/// are ignored in the comparison. For that purpose, the caller passes `keys`: a copy of `text`
+/// without the elapsed times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

@@ -105,8 +105,8 @@ pub enum StartError {
     DataGone {
         /// The state directory.
         folder: PathBuf,
-        /// The part of the message that describes the problem with the data. An example is
-        /// "is missing".
+        /// What is wrong with the data, for example "is missing". The error message includes this
+        /// text.
         found: &'static str,
     },
     /// The state directory is a copy of a directory that another agent uses.
@@ -120,7 +120,7 @@ pub enum StartError {
         folder: PathBuf,
         /// The host whose directory was copied.
         host: String,
-        /// The part of the message that gives the etcd URL of `host`, such as
+        /// Where the etcd of `host` runs, as text for the error message:
         /// ` at http://10.0.0.7:2379`. Empty if that host runs no etcd.
         at: String,
     },
@@ -145,8 +145,8 @@ pub enum StartError {
         port: u16,
         /// The address.
         address: String,
-        /// The part of the message that identifies the process on the port, such as
-        /// ` by etcd (pid 401)`. Empty if the process is not visible.
+        /// Which process uses the port, as text for the error message: ` by etcd (pid 401)`. Empty
+        /// if the process is not visible.
         by: String,
         /// The flag that sets the port.
         flag: &'static str,

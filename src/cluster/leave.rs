@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-/// The time limit for each of [`Command::Look`] and [`Command::Prepare`].
+/// The time limit for [`Command::Look`]. [`Command::Prepare`] has the same limit.
 const LOOK: Duration = Duration::from_secs(3);
 /// The time limit for each of [`Command::Cease`], [`Command::Note`] and [`Command::Revoke`].
 const NOTE: Duration = Duration::from_secs(1);
@@ -193,8 +193,8 @@ impl Leave {
             Event::Wish(mode) if mode <= self.mode => Vec::new(),
             Event::Wish(mode) => {
                 self.mode = mode;
-                // Suppose the agent is already shutting down in `Mode::Stay`, and is now asked to
-                // leave the cluster. That request comes too late and has no effect.
+                // A request to leave the cluster has no effect once a shutdown in `Mode::Stay` has
+                // begun.
                 if mode < Mode::Hurry { Vec::new() } else { self.press(now) }
             }
             Event::ChildEnded { removed } => {
@@ -458,8 +458,8 @@ mod tests {
         // signal are ignored.
         let late = [Wish(Mode::Hurry), SEEN, Done, Event::Failed, ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &late).0, [Look, Cease, Term, Exit]);
-        // A request that is less urgent than the current one is ignored. A request to leave is also
-        // ignored once a normal stop has begun.
+        // A stop request is ignored if the shutdown is already in a more urgent mode. A request to
+        // leave is also ignored once a normal stop has begun.
         let softer = [Wish(Mode::Now), Wish(Mode::Stay), ENDED];
         assert_eq!(way(Mode::Leave, VOTER, &softer).0, [Look, Cease, Kill, Exit]);
         assert_eq!(way(Mode::Stay, VOTER, &[Done, Wish(Mode::Leave)]).0, [Cease, Note]);

@@ -1,6 +1,6 @@
 //! Decides whether an agent may use its host name. A running agent claims its name with a record in
-//! the store. An agent may use a name that is unclaimed, or that was claimed by an earlier run with
-//! the same state directory.
+//! the store. An agent may take a name that is free. It may also take over a claim from an earlier
+//! run that used the same state directory.
 
 use std::path::Path;
 

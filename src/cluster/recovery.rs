@@ -19,8 +19,8 @@ pub enum Recovery {
         from: Option<String>,
         /// The new peer URLs of the recovered member. If the list is empty, the old URLs stay.
         peer: Vec<String>,
-        /// Whether the addresses of all hosts have changed. If so, and if the field `peer` is
-        /// empty, a running agent replaces the old peer URLs with its current ones.
+        /// Whether the addresses of all hosts have changed. If so, a running agent uses its current
+        /// peer URLs as the default for the field `peer`.
         addresses_changed: bool,
     },
     /// Create a new cluster with the data of a snapshot.

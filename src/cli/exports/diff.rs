@@ -23,8 +23,8 @@ use crate::matching::ThisHost;
 /// An export that differs between the user's graph file and what this host has published.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
-    /// `+` new, `~` changed, `-` withdrawn, `!` rejected, `?` unknown because the export has
-    /// encrypted fields.
+    /// The symbol that is printed before the export: `+` new, `~` changed, `-` withdrawn, `!`
+    /// rejected. `?` marks an export whose encrypted fields cannot be compared.
     mark: char,
     kind: String,
     name: String,

@@ -1,6 +1,6 @@
-//! Command-line flags of the etcd process, and the etcd versions that support them. The agent sets
-//! a flag explicitly if its default differs between versions, or if the default could create a
-//! cluster by accident.
+//! Command-line flags of the etcd process, and the etcd versions that support them. The agent does
+//! not rely on a flag's default if that default differs between etcd versions, or could make etcd
+//! create a new cluster by accident.
 
 use std::path::Path;
 
@@ -39,8 +39,8 @@ impl Version {
         Some(Version { major: next()?, minor: next()?, patch: next()? })
     }
 
-    /// Whether an etcd of this version can join a cluster whose oldest member has the version
-    /// `oldest`. It can join if a direct upgrade from `oldest` to this version is possible (see
+    /// Whether an etcd of this version can join a cluster. `oldest` is the lowest etcd version in
+    /// that cluster. Joining works if `oldest` can be upgraded directly to this version (see
     /// [`Version::step_before`]).
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
@@ -87,8 +87,9 @@ impl std::fmt::Display for Version {
 pub enum Mode {
     /// etcd creates a cluster with one member.
     New,
-    /// etcd joins a cluster, or restarts with its data. The agent always passes a member list in
-    /// this mode. Without the list, an etcd that has lost its data would create a new cluster.
+    /// etcd joins a cluster, or restarts with its data. In this mode, the agent always passes
+    /// `--initial-cluster`. Without that flag, an etcd that has lost its data would create a new
+    /// cluster.
     Existing,
 }
 
@@ -149,7 +150,8 @@ pub fn is_ours(name: &str) -> bool {
     tail.is_some_and(|tail| tail.len() == INSTANCE && tail.chars().all(|c| c.is_ascii_hexdigit()))
 }
 
-/// Whether a member's name is of the form that [`member_name`] gives.
+/// Whether `name` has the form `HOST-ID`, where `ID` is 8 hex digits. [`member_name`] creates names
+/// of this form.
 pub fn is_member_name(name: &str) -> bool {
     let tail = name.rsplit_once('-').map(|(host, instance)| (host.is_empty(), instance));
     tail.is_some_and(|(nobody, instance)| {
@@ -201,8 +203,8 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
     .collect();
     if let Some((client, peer)) = child.tls {
         arguments.extend(certificates("", client));
-        // Require certificates on the peer port too. etcd also serves client requests there, so a
-        // client without a certificate could otherwise use that port.
+        // Require certificates on the peer port too. etcd also accepts client requests on that
+        // port, so clients could otherwise use it to bypass the certificate check.
         arguments.extend(certificates("peer-", peer));
     }
     if let Some(list) = child.revoked {
@@ -235,9 +237,9 @@ pub fn keeps_variable(name: &str) -> bool {
     KEPT.contains(&name)
 }
 
-/// Returns the `--initial-cluster` list for a joining member. The joining member is listed under
-/// its name, and the other members under their IDs. The list includes members that have not started
-/// yet.
+/// Returns the `--initial-cluster` list for a joining member. Each entry has the form `NAME=URL`.
+/// For the joining member, `NAME` is its member name. For all other members, `NAME` is the member
+/// ID. The list includes members that have not started yet.
 pub fn initial_cluster<'a>(
     members: impl IntoIterator<Item = (u64, &'a [String])>,
     own: (u64, &str),

@@ -111,7 +111,8 @@ struct Json {
     error: Option<String>,
 }
 
-/// Parses one line. etcd 3.4 reports wrong flags as plain text, before its logger starts.
+/// Parses one line. Not every line is JSON: etcd 3.4 reports invalid flags as plain text, because
+/// its logger has not started yet.
 pub fn read(text: &str) -> Line {
     let lower = text.to_lowercase();
     let class = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase)).map(|(_, class)| *class);
@@ -127,8 +128,8 @@ pub fn read(text: &str) -> Line {
     }
 }
 
-/// Returns the log line that explains why etcd exited. This is the last line that has a [`Class`],
-/// ignoring `Slow` and `Foreign`. If there is no such line, returns the last error line.
+/// Returns the log line that explains why etcd exited. This is the last line with a [`Class`] other
+/// than `Slow` or `Foreign`. If there is no such line, returns the last error line.
 pub fn cause(lines: &[Line]) -> Option<&Line> {
     let telling =
         |line: &&Line| line.class.is_some_and(|c| c != Class::Slow && c != Class::Foreign);

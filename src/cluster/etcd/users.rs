@@ -120,7 +120,8 @@ pub fn rights(host: &str, slots: &BTreeSet<Slot>) -> BTreeSet<Right> {
     own.into_iter().chain(exchange).chain(below).chain(exports).collect()
 }
 
-/// Returns the rights to grant and those to revoke, in this order.
+/// Compares the rights that a role `has` with the `wanted` rights. Returns two lists: the rights to
+/// grant, and the rights to revoke.
 pub fn change<'a>(
     has: &'a BTreeSet<Right>,
     wanted: &'a BTreeSet<Right>,

@@ -27,8 +27,8 @@ pub struct WalEnd {
 const METADATA: u64 = 1;
 /// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
-/// The member ID and the cluster ID must appear within this many records from the start of a log.
-/// The first record holds only a checksum, so the IDs come later.
+/// How many records at the start of a log are searched for the member ID and the cluster ID.
+/// Reading one record is not enough, because the first record holds only a checksum.
 const LOOKED_AT: usize = 4;
 
 /// Reads the IDs from the start of a log. Returns `None` if there are none.

@@ -24,8 +24,8 @@ pub const CALLED_OFF: &str = "called off";
 /// The next step for a membership change that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TicketOutcome {
-    /// The change was made, so its ticket ([`ChangeRecord`]) can be closed. If the change added a
-    /// member, this variant holds the record that asks the new member's host to start etcd.
+    /// The change was made, so its ticket ([`ChangeRecord`]) can be closed. If a member was added,
+    /// the value is the record that tells the member's host to start etcd.
     Done(Option<NominateRecord>),
     /// The change is no longer possible or allowed.
     CallOff,
@@ -33,8 +33,8 @@ pub enum TicketOutcome {
     Order,
 }
 
-/// Creates the record that describes an action's membership change in the store. This record is
-/// also called a ticket. Returns `None` if the action changes no member.
+/// Creates the ticket for `action`. A ticket is the record in the store that describes a membership
+/// change in progress. Returns `None` if the action adds, promotes or removes no member.
 pub fn ticket(
     action: &Action,
     seen: &Topology,
@@ -169,7 +169,8 @@ pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRec
     Closing { order, noted, quarantine, absolved, next: None }
 }
 
-/// Returns the record with the public key of a host that becomes a member.
+/// Creates the [`MemberRecord`] for a joining host. The record holds a hash of the host's public
+/// key.
 fn noted(seen: &Topology, host: &str) -> Option<MemberRecord> {
     key_of(host, seen.agent(host)?)
 }

@@ -136,9 +136,9 @@ pub fn even(n: u16, to: usize) -> Option<String> {
     ))
 }
 
-/// Returns a note if the cluster has too few hosts to reach its desired size. There is no note if
-/// the desired size is an even number. The function counts hosts as the controller does: the
-/// voters, plus all hosts that could become voters.
+/// Returns a note if the cluster has too few hosts to reach its desired size. The voters count as
+/// available hosts, and so do all hosts that could become voters. An even desired size always gives
+/// `None`.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;
@@ -221,7 +221,7 @@ mod tests {
              have only 3 voters"
         );
         assert!(even(2, 1).unwrap().ends_with("will have only 1 voter"));
-        // A cluster that shrinks to an even number of voters stays at that number.
+        // If the cluster shrinks from five voters to a desired size of four, it keeps all four.
         let stay = even(4, plan(&seen(5, 0, 4)).to).unwrap();
         assert!(stay.ends_with("a size of 3 would be just as safe, and faster"), "{stay}");
         assert_eq!(even(0, 0), None);

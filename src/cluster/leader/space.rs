@@ -10,8 +10,8 @@ use crate::cluster::topology::Member;
 
 /// A warning is logged when the store's size reaches this percentage of the quota.
 const WARN_PERCENT: u64 = 80;
-/// After a cleanup, remaining NOSPACE alarms are cleared if every member uses less than this
-/// percentage of the quota.
+/// A member has enough free space if it uses less than this percentage of the quota. If all members
+/// have enough after a cleanup, the controller clears any remaining NOSPACE alarms.
 const ROOM_PERCENT: u64 = 97;
 /// The minimum number of bytes that a defragmentation must free. Smaller gains are not worth it,
 /// because a member does not answer during defragmentation.
@@ -115,9 +115,8 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// A backup of the fields `cured` (when a full store was last cleaned up) and `drained`
-    /// (whether that cleanup removed all history). The backup is made before each new plan. If the
-    /// plan fails, [`SpaceHistory::failed`] restores both fields.
+    /// The values that the fields `cured` and `drained` had before the last plan was made. If that
+    /// plan fails, [`SpaceHistory::failed`] restores them.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,
@@ -139,8 +138,8 @@ impl SpaceHistory {
 
     /// Reports that a step of the last [`SpacePlan`] failed, and that the later ones were skipped.
     ///
-    /// The failed cleanup is forgotten. Otherwise, it would count as one of the two cleanups that
-    /// the controller tries before it gives up on a full store.
+    /// The failed cleanup is forgotten. The controller gives up on a full store after two cleanups,
+    /// and a failed cleanup must not count as one of them.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);
@@ -155,8 +154,8 @@ impl SpaceHistory {
         self.before = (self.cured, self.drained);
         let again = self.cured.is_some_and(|cured| now.saturating_sub(cured) < CURED);
         if again && sight.has_room() {
-            // Each member raises its own alarm. Some alarms arrive after the cleanup, and only need
-            // to be cleared.
+            // Each member raises its own alarm. An alarm can therefore arrive after the cleanup has
+            // already freed enough space. Clear such alarms without another cleanup.
             let steps = sight.full.iter().map(|id| Step::Disarm(*id)).collect();
             return SpacePlan { steps, warning: None };
         }

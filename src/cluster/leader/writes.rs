@@ -16,8 +16,8 @@ use crate::store::{Compare, LeaseId, Op, Txn};
 /// How many keys one transaction removes at most. etcd allows 512 operations.
 pub const SWEEP: usize = 64;
 
-/// An agent's claim to its host name, stored under a key such as `host/h1`. A transaction can
-/// require that the agent still holds the name: it then checks that this key is unchanged.
+/// An agent's claim to its host name, stored under a key such as `host/h1`. To make sure that the
+/// agent still holds the name, a transaction checks that this key is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NameClaim {
     /// The claim's lease.
@@ -73,12 +73,13 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
     }
 }
 
-/// Claims a host name for this agent. The host is evidently running, so this also deletes any
-/// record that marks the host as away (for example, for a reboot).
+/// Claims a host name for this agent. Also deletes the record of any planned absence of the host,
+/// such as a reboot, because the host is running again.
 ///
 /// `seen` is the revision of an existing [`NameClaim`] to overwrite, or `None` if the name is free.
-/// The caller must first check that the existing claim comes from an earlier run of this agent. An
-/// equal instance ID is not enough, since a copied state directory has the same ID.
+/// The caller must first check that the existing claim comes from an earlier run of this agent.
+/// Comparing instance IDs is not enough for that check, since a copy of a state directory has the
+/// same ID as the original.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {
@@ -153,8 +154,8 @@ pub fn order(host: &str, order: &OrderRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Makes this agent the controller. The agent on the etcd leader's host may do this even if another
-/// agent is the controller now. All later writes of that other agent then fail.
+/// Makes this agent the controller. The agent on the etcd leader's host may take the role from
+/// another agent. All later writes of the former controller then fail.
 ///
 /// `seen` is the revision at which the caller read the key `controller`, or `None` if the key was
 /// missing. The transaction fails if the key has changed since then.
@@ -191,8 +192,8 @@ pub struct Closing {
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so delete the record of its failed attempts to join.
     pub absolved: bool,
-    /// The next membership change, if [`close`] should start one in the same transaction. Its
-    /// record replaces the record of the change that has just ended.
+    /// A membership change that [`close`] starts in the same transaction. In the store, the new
+    /// change replaces the finished one.
     pub next: Option<ChangeRecord>,
 }
 

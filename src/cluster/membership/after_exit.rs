@@ -5,8 +5,9 @@
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
 
-/// Once etcd has exited this many times in a row for the same reason, the agent gives up on quick
-/// restarts. It then waits much longer, or discards the member and joins again.
+/// Once etcd has exited this many times in a row for the same reason, the agent stops restarting it
+/// quickly. The agent then either waits much longer, or archives etcd's data and joins as a new
+/// member.
 pub const TRIES: u32 = 5;
 
 /// Why etcd has exited.
@@ -27,8 +28,8 @@ pub struct EtcdExit {
     pub cause: Cause,
     /// The phase of this host's membership, such as joining or leaving.
     pub phase: Phase,
-    /// Whether the other voters have a quorum without this member. A quorum holds every committed
-    /// write, so this member's data can then be discarded.
+    /// Whether the other voters have a quorum without this member. If so, those voters have every
+    /// committed write, and this member's data can be discarded.
     pub others: bool,
     /// How many exits in a row had the same cause, including this exit.
     pub times: u32,
@@ -59,8 +60,8 @@ pub fn next(end: EtcdExit) -> AfterExit {
         // has no data to lose, and an unfinished join blocks other hosts from joining.
         //
         // A version error normally needs an operator. During a join, however, etcd can report a
-        // version error merely because another member is down. So the agent retries a join after a
-        // version error, as after other errors.
+        // version error merely because another member is down. So during a join, the agent treats a
+        // version error like any other error, and retries.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,

@@ -2,8 +2,8 @@
 //! as a member, and start over after a removal.
 //!
 //! The I/O layer (`shell`) reports events and carries out commands. The state machine waits for the
-//! result of at most one command at a time. The result arrives as an event. If a later command
-//! replaces the pending command, no result arrives for the replaced one.
+//! result of at most one command at a time. The result arrives as an event. A command that is
+//! replaced by a newer command never reports a result.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ pub struct Nomination {
     pub member: u64,
 }
 
-/// An input of the state machine. Some events come with a message for the operator. The resulting
-/// [`Command`] can refer to that message with [`Wording::Heard`].
+/// An input of the state machine. Some events come with a message for the operator. To show that
+/// message, the state machine returns a [`Command`] with [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The agent has started, and has decided what to do first, such as create or join a cluster.
@@ -62,8 +62,8 @@ pub enum Event {
     /// No member answers yet. The event's message says which members were tried and why they
     /// failed. The current command continues.
     Silent,
-    /// The current command has met an obstacle. For example, a member rejects this host, or a seed
-    /// belongs to another cluster. The event's message gives the reason. The command keeps trying.
+    /// The current command is blocked. For example, a member rejects this host, or a seed belongs
+    /// to another cluster. The event's message gives the reason. The command keeps trying.
     Barred,
     /// The key that reserves this host's name in the store has expired or was written again. The
     /// host's offer to run etcd expires together with that key, so the offer must be written again.
@@ -80,7 +80,7 @@ pub enum Event {
     },
     /// etcd has exited.
     ChildEnded {
-        /// Why etcd exited. etcd's last log line accompanies the event as its message.
+        /// Why etcd exited. The event's message is etcd's last log line.
         cause: Cause,
         /// Whether the remaining voters still form a quorum while this host's etcd is down.
         others: bool,
@@ -101,8 +101,8 @@ pub enum Wording {
     Text(&'static str),
     /// The message that came with the [`Event`] that the state machine has just handled.
     Heard,
-    /// The reason why this host has no usable etcd program. If the host is not meant to run etcd,
-    /// this is the same as [`Wording::Nothing`].
+    /// The reason why this host has no usable etcd program. There is no text if the host is not
+    /// meant to run etcd.
     NoEtcd,
     /// The message that came with the event, plus a note that asks an operator to solve the
     /// problem.
@@ -189,7 +189,7 @@ impl Command {
     }
 }
 
-/// How often to probe this host's etcd. Each state of etcd has its own interval. When the state
+/// How often to probe this host's etcd. The interval depends on the state of etcd. When the state
 /// changes, the next probe is sent at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeTiming {

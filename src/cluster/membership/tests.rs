@@ -211,8 +211,9 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // `Unlisted` is ignored while a host creates or joins a cluster. A joining host learns of its
-    // removal in another way: the controller deletes the record that asked it to join.
+    // `Unlisted` is ignored while a host creates or joins a cluster. A joining host does not need
+    // this event. If it is removed, it sees that the controller has deleted its nomination (the
+    // request to start etcd).
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -350,9 +351,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // The `GiveUp` command got no answer, so the host has restarted etcd to continue joining. This
-    // restart must not count as a failure. To check that, cause another timeout. The host must then
-    // wait 5 s, as after a single failure.
+    // The host could not cancel its join, because the store did not answer. It has restarted etcd
+    // instead, and that attempt must not count as a failed join. Now let the join time out again.
+    // The host must wait only 5 s, which is the delay after a first failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

@@ -295,8 +295,8 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Returns the change as human-readable text. In a message, the host's name comes after this
-    /// text.
+    /// Returns the words that describe the change in a message, such as "removing" in "removing
+    /// h3".
     pub fn doing(self) -> &'static str {
         match self {
             ChangeKind::Add => "adding",
@@ -327,8 +327,8 @@ pub struct ChangeRecord {
     pub by: String,
     /// When the change began, in seconds since 1970; for display only.
     pub started: u64,
-    /// The reason, as text. The controller compares this text with fixed strings to recognise the
-    /// removal of a host that failed to join.
+    /// The reason, as text. The controller also reads this text: certain fixed texts tell it that
+    /// the host is being removed after a failed join.
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]
@@ -356,8 +356,9 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
-    /// Whether the new etcd server requires a member certificate from its peers. Such a certificate
-    /// marks its owner as a cluster member. This is set only if all members have one.
+    /// Whether the new member's etcd accepts only peers that present a member certificate. Such a
+    /// certificate marks its owner as a cluster member. The field is true only if every member has
+    /// such a certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }

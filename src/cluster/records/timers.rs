@@ -56,8 +56,8 @@ impl Timers {
         if fits { Ok(Some(timers)) } else { Err(TimersError(timers)) }
     }
 
-    /// Returns the timers that a member uses: those of the cluster if they are known, else the
-    /// requested ones, else the defaults.
+    /// Returns the timers that a member uses. The cluster's timers take precedence over the
+    /// requested timers (`asked`). If both are `None`, the defaults apply.
     pub fn of(cluster: Option<Timers>, asked: Option<Timers>) -> Timers {
         cluster.or(asked).unwrap_or_default()
     }

@@ -113,8 +113,7 @@ pub struct MemberReport {
     pub up: bool,
     /// The member is the leader.
     pub leader: bool,
-    /// When the member last went up or down, as seen by the reporting host. The time is in seconds
-    /// since 1970.
+    /// When the reporting host last saw the member go up or down, in seconds since 1970.
     pub since: u64,
     /// The status that the member reports; `None` if it does not answer.
     pub health: Option<Health>,
@@ -266,8 +265,9 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
     hosts
 }
 
-/// Returns the host name of a member. The name comes from the record that asked the host to join.
-/// Without such a record, it comes from the member's name in etcd.
+/// Returns the host name of a member. The function looks for the member's nomination (the record
+/// that asked its host to start etcd). If there is none, the host name is taken from the etcd
+/// member name.
 fn named(member: &MemberView, records: &Records) -> String {
     let ordered =
         records.nominations.iter().find(|(_, order)| show_id(order.record.member) == member.id);
@@ -303,8 +303,8 @@ fn blank(name: &str, records: &Records) -> HostReport {
     HostReport { host: name.into(), role, agent, ..HostReport::default() }
 }
 
-/// Returns the reasons why a host keeps its present role. The list starts with the controller's
-/// reasons.
+/// Returns the reasons why a host keeps its present role. Reasons that the controller gave come
+/// first.
 fn reasons(
     host: &HostReport,
     facts: &Facts<'_>,

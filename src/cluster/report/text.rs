@@ -1,4 +1,5 @@
-//! Formats a report as text: a summary, then a table of hosts, then the hosts that wait and why.
+//! Formats a report as text. The text has a summary, a table of hosts, and the reasons why some
+//! hosts keep their present roles.
 
 use super::{Cluster, HostReport, Report};
 use crate::cluster::time;
@@ -32,8 +33,8 @@ struct Lines {
 
 impl Lines {
     fn line(&mut self, line: &str) {
-        // Replace control characters, so that text from other hosts cannot control this terminal or
-        // forge a line.
+        // Replace control characters. Otherwise, text from another host could send escape sequences
+        // to the terminal or insert line breaks.
         let line = line.replace(char::is_control, "\u{fffd}");
         self.text.push_str(line.trim_end());
         self.text.push('\n');

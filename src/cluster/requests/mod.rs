@@ -1,4 +1,4 @@
-//! The requests and answers that concern the cluster and pass through the agent's socket. For
+//! The cluster requests that commands send to the agent's socket, and the agent's answers. For
 //! compatibility, new versions may add fields but never remove any.
 
 pub mod permit;
@@ -34,8 +34,8 @@ pub enum Request {
         /// How many hosts may use the token.
         uses: u16,
     },
-    /// Create a join token with which a host can get a certificate for names and addresses that
-    /// other hosts already use.
+    /// Create a join token that lets a host share names and addresses with other hosts. The host's
+    /// certificate may then contain names that are already in use.
     SharedToken {
         /// How many seconds the token is valid.
         seconds: u64,
@@ -171,8 +171,8 @@ pub struct StoreAccess {
     pub cluster: Option<u64>,
     /// Whether quorate agents run the etcd members; `false` for an external etcd cluster.
     pub ours: bool,
-    /// Overrides the name that TLS verifies for one URL, as `(url, name)`. The server at `url` must
-    /// present a certificate for `name` instead of for the host in the URL.
+    /// A pair `(url, name)`. When a command connects to `url`, TLS checks the server's certificate
+    /// against `name`, not against the host in the URL.
     pub alias: Option<(String, String)>,
     /// The trusted CA in PEM form.
     pub authority: Option<String>,

@@ -1,6 +1,6 @@
-//! Checks whether an operator's request about a host is allowed. If so, the check returns the
-//! resulting changes. If not, the error suggests an alternative. A request that would break the
-//! quorum is rejected, even with `--force`.
+//! Checks whether an operator's request about a host is allowed. For an allowed request, the check
+//! returns the membership changes that will follow. For a rejected request, the error message
+//! suggests an alternative. A request that would break the quorum is rejected, even with `--force`.
 
 use std::collections::BTreeSet;
 

@@ -124,8 +124,8 @@ pub fn well(report: &Report, allow_gap: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// How many log entries a healthy member may lag behind. Members are asked one after the other
-/// while writes continue, so a small difference is normal.
+/// How many log entries a healthy member may lag behind. A small lag is normal: the members report
+/// their positions at slightly different times, and writes continue in between.
 const LAG: u64 = 100;
 
 fn slack(cluster: &Cluster) -> usize {

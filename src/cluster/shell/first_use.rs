@@ -12,8 +12,8 @@ use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::records::keys;
 use crate::store::{Change, Entry, Store, StoreError};
 
-/// How long a new host waits at most for the cluster to form, before it uses the store for other
-/// work. This is enough time for seven hosts to form a cluster.
+/// On a new host, tasks outside the cluster module wait at most this long for the cluster to form.
+/// Then they start to use the store. This is enough time for seven hosts to form a cluster.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
 /// Decides when tasks outside the cluster module may start to use the store. They always wait for
@@ -37,8 +37,8 @@ pub(super) async fn run(agent: Arc<Context>) {
 
 /// Waits until the controller reports that no host is joining.
 ///
-/// A host that can run etcd ignores reports that do not mention it. Such a report means that the
-/// controller has yet to notice this host, and may still add it as a member.
+/// If this host can run etcd, the controller's report must also mention this host. Otherwise, the
+/// controller has not seen this host yet, and may still add it as a member.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

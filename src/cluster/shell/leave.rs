@@ -161,8 +161,8 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
         // Add the other voters as endpoints, so that the store stays reachable after the local etcd
-        // has exited. The agent needs the store then, to release this host's name. If this host
-        // created the cluster, the local etcd may be its only endpoint so far.
+        // has exited. The agent still has to release this host's name in the store after that exit.
+        // If this host created the cluster, the local etcd may be its only endpoint so far.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }
@@ -261,8 +261,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
-    // record. An existing record cannot come from an earlier shutdown, because the agent deletes
-    // the record whenever it starts.
+    // record. Only an operator can have written the record. The agent deletes the record at every
+    // start, so none is left from an earlier shutdown.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

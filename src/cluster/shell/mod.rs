@@ -176,8 +176,8 @@ pub struct ClusterHandle {
 
 impl ClusterHandle {
     /// Stops the cluster tasks and etcd, and returns after etcd has exited. If the agent receives
-    /// another signal during the stop, the caller sends a more urgent `mode`. A less urgent mode is
-    /// ignored.
+    /// another signal during the stop, the caller can switch to a more urgent mode through the
+    /// channel `mode`. A switch to a less urgent mode is ignored.
     pub async fn stop(mut self, mut mode: watch::Receiver<StopMode>) {
         loop {
             let wanted = *mode.borrow_and_update();
@@ -270,8 +270,8 @@ struct Signals {
     settled: watch::Sender<bool>,
     /// This agent's reservation of its host name in the store; `None` while it has none.
     claim: watch::Sender<Option<writes::NameClaim>>,
-    /// The agent has tried to claim its host name. Without a claim, the host cannot become a
-    /// member.
+    /// True once the agent has tried to claim its host name, even if the attempt failed. Without a
+    /// claim, the host cannot become a member.
     named: watch::Sender<bool>,
     /// True once the rest of the agent may use the store. Until then, only the cluster tasks use
     /// it.

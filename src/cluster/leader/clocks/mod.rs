@@ -1,6 +1,6 @@
-//! Measures how long members and records have been in their present state. The controller uses
-//! these durations to decide whether a voter is dead, and whether a learner is ready or has taken
-//! too long.
+//! Measures how long each member has been unreachable or ready, and how old each record in the
+//! store is. The controller uses these durations to decide whether a voter is dead, and whether a
+//! learner is ready or has taken too long.
 //!
 //! The times come from the monotonic clock of this host. Times from other hosts are never used, so
 //! a new controller starts to measure from zero.
@@ -27,13 +27,13 @@ const READY: Duration = Duration::from_secs(30);
 const PROGRESS: Duration = Duration::from_secs(60);
 /// How long a learner must stay ready before it is promoted, if some voter is unhealthy.
 ///
-/// A controller skips this wait during its own first 10 s. It has just taken over, often from a
-/// failed leader, and cannot know how long the learner has been ready. Waiting would delay every
-/// such failover.
+/// A new controller skips this wait for its first 10 s, because it cannot know how long the learner
+/// has already been ready. A new controller often replaces a failed leader, and the wait would
+/// delay that failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long the controller waits before it removes a voter that an operator has added manually. The
-/// wait gives the operator time to start that voter. Afterwards, even a running voter is removed,
-/// because no agent manages it.
+/// wait gives the operator time to start that voter. After the wait, the voter is removed even if
+/// it is running, because no agent manages it.
 const STRANGER: Duration = Duration::from_secs(60);
 
 /// This host's settings for membership decisions.
@@ -115,8 +115,8 @@ impl Clocks {
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
         for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
-            // A host's offer to run etcd counts only while the agent that made it still runs. So
-            // the instance ID in the offer must match the ID of the running agent.
+            // Ignore a host's offer to run etcd unless the agent that wrote the offer is still
+            // running. The instance ID identifies that agent.
             if agent.is_some_and(|agent| agent.instance == offer.record.instance) {
                 observation.spares.push(self.spare(seen, host, offer, now));
             }
@@ -274,8 +274,8 @@ impl Clocks {
     }
 }
 
-/// Returns true if the cluster requires member certificates but the agent of `host` is too old to
-/// support them.
+/// Whether the agent of `host` is too old for this cluster. This is the case if the cluster
+/// requires member certificates and the agent does not support them.
 fn is_older(seen: &Topology, host: &str) -> bool {
     let asks = seen.records.hosts.values().any(|one| one.record.members_only);
     asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())

@@ -174,7 +174,7 @@ fn time_until_death_starts_after_a_planned_absence() {
     let mut seen = look_at_silence(false);
     seen.records.away.insert("h3".into(), Versioned { record, revision: 4, lease: None });
     assert_eq!(death(&seen), Some(360));
-    // The voter stops answering long after its planned absence began.
+    // The planned absence begins at second 0, but the voter keeps answering until second 290.
     let mut clocks = clocks();
     let mut up = seen.clone();
     up.members[2].status = Some(answer(3));
@@ -281,8 +281,8 @@ fn learner_without_order_or_agent_is_removed_at_once() {
 fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     let stable = |seen: &Topology, from: u64, until: u64| {
         let mut clocks = clocks();
-        // Start the controller at second 0, long before the learner appears. During its first 10 s,
-        // a controller skips the wait that this test measures.
+        // Start the controller at second 0, long before the learner appears. A controller that is
+        // less than 10 s old would treat a ready learner as stable at once.
         clocks.observe(&look(), seconds(0));
         (from..until).find(|n| clocks.observe(seen, seconds(*n)).learners[0].stable)
     };

@@ -26,8 +26,8 @@ pub struct Voter {
     pub host: String,
     /// The zone of the member's host, if any. Hosts in one zone can fail together.
     pub zone: Option<String>,
-    /// The voter answers with the expected cluster ID and member ID. It also agrees with this host
-    /// on the leader and the term, and does not lag far behind.
+    /// Whether the voter is healthy. A healthy voter reports the expected cluster ID and member ID,
+    /// and the same leader and term as this host. Its log is not far behind.
     pub up: bool,
     /// Whether the voter has been unreachable for too long. The limit is `--dead-after`, or ten
     /// times as long if the voter's agent still runs. A planned absence extends the limit. A dead
@@ -207,8 +207,8 @@ pub enum Action {
     },
 }
 
-/// The controller's decision: which membership change to make next, and why other hosts keep their
-/// present roles.
+/// The controller's decision: the next membership change, and the reason why each remaining host is
+/// left as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     /// The next change, if any.
@@ -272,8 +272,8 @@ impl DecisionInput {
         usize::from(self.floor.max(1))
     }
 
-    /// Whether `voter` can be removed. The cluster must keep its minimum number of voters, and the
-    /// remaining voters that answer must form a quorum.
+    /// Whether `voter` can be removed. After the removal, the cluster must still have its minimum
+    /// number of voters, and more than half of the remaining voters must be reachable.
     pub fn can_remove(&self, voter: &Voter) -> bool {
         self.voters.len() > self.least() && self.votes().without(voter.up).has_quorum()
     }

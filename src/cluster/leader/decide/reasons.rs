@@ -17,8 +17,8 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     }
     let acts_on = |member: u64| match action {
         Some(Action::Promote { id } | Action::Remove { id, .. }) => *id == member,
-        // Moving the leadership is the first step in removing the current leader. So this action
-        // counts as a change to the leader.
+        // The leadership is moved in order to remove the current leader. So treat the leader as the
+        // member that this action is about.
         Some(Action::MoveLeader { .. }) => member == seen.leader,
         _ => false,
     };
@@ -97,7 +97,8 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
     }
 }
 
-/// Explains that a host stays a spare because it would make the number of voters even.
+/// Returns the message for a spare that is not added because the number of voters would then be
+/// even.
 fn odd_one(n: usize, desired: usize) -> String {
     let gain = match desired > n + 1 {
         true => format!("; with one more host, the cluster grows to {} voters", n + 2),

@@ -43,9 +43,9 @@ impl Membership {
                 if now.saturating_sub(judged) > LEADERLESS =>
             {
                 self.stage = Stage::Starting { since, judged: now };
-                // A member that starts without a quorum does not answer clients. But etcd can fail
-                // to answer for other reasons too, so report a missing quorum only if too few other
-                // voters are reachable.
+                // etcd does not answer clients if it starts without a quorum. But a missing answer
+                // can have other causes too. So report a lost quorum only if too few other voters
+                // are reachable.
                 let alone = self.phase == Phase::Member && !quorum;
                 if health.is_none() && !alone {
                     return Vec::new();
@@ -131,8 +131,8 @@ impl Membership {
         }
     }
 
-    /// Handles the case that this member was removed from the cluster without its etcd noticing.
-    /// The other members no longer list it.
+    /// Handles `Event::Unlisted`: the other members have removed this member, but the local etcd
+    /// has not noticed.
     pub(crate) fn unlisted(&mut self) -> Vec<Command> {
         if !matches!(self.phase, Phase::Member | Phase::Leaving) {
             return Vec::new();

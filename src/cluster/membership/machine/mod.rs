@@ -33,8 +33,8 @@ pub(super) const REFUSED: Duration = Duration::from_secs(10);
 ///
 /// A restart can succeed if disk space was freed or the other members have regained a quorum. The
 /// delay grows so that the controller can eventually replace the failing member. The controller
-/// does that only after a long, unbroken outage, and frequent restarts could keep interrupting the
-/// outage.
+/// replaces only a member that has been down for a long time without a break. Each restart of etcd
+/// could reset that timer.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.
@@ -129,8 +129,7 @@ pub struct Membership {
     /// directory has failed.
     retry: Option<Duration>,
     /// The sequence number of the last nomination (the controller's request to start etcd) that
-    /// this host acted on. If the join fails, this number keeps the host from using the nomination
-    /// again.
+    /// this host acted on. After a failed join, the host ignores the nomination with this number.
     failed: Option<i64>,
     /// How many times in a row the host had to discard its etcd member and start over.
     fails: u32,
@@ -195,9 +194,9 @@ impl Membership {
     /// Whether the state machine needs [`Event::Claim`] from the I/O layer. True while the host
     /// offers to run etcd.
     ///
-    /// The offer expires together with the key that reserves the agent's host name.
-    /// [`Event::Claim`] reports that this key has expired or is back. The state machine then renews
-    /// the offer.
+    /// The offer has the same lease as the key that reserves this host's name, so both expire
+    /// together. [`Event::Claim`] reports that the key has expired or was written again. The state
+    /// machine then writes the offer again.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
@@ -335,8 +334,8 @@ impl Membership {
         match (self.stage, order) {
             (Stage::Offered { .. }, Some(order)) if self.failed != Some(order.seq) => {
                 (self.failed, self.member) = (Some(order.seq), Some(order.member));
-                // The host now joins as a new member, with a new member list and no data. So etcd's
-                // earlier failures no longer count.
+                // The host starts over as a new member without data. So forget etcd's earlier
+                // failures, and reset the restart delay.
                 (self.streak, self.pause) = (Streak::default(), BACKOFF.0);
                 self.hand(Stage::Following, Command::Follow)
             }

@@ -24,13 +24,13 @@ use crate::store::etcd::{Access, Endpoints};
 const READY: Duration = Duration::from_secs(30);
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// If this many consecutive polls return the same member list, etcd is assumed to have read its
-/// whole write-ahead log.
+/// How many polls in a row must return the same member list. After that, the caller assumes that
+/// etcd has read its whole write-ahead log.
 const SAME: u32 = 5;
 /// How long to let etcd replay its log at startup, if etcd does not report its progress.
 ///
-/// Two seconds are ample. etcd replays only the entries that are missing from its database. These
-/// are few, because etcd saved the database ten times a second until it stopped.
+/// Two seconds are ample. etcd replays only the entries that are missing from its database. Few
+/// entries are missing, because a running etcd saves its database ten times a second.
 const REPLAYED: Duration = Duration::from_secs(2);
 /// How long etcd may take to exit after SIGTERM.
 const TERM: Duration = Duration::from_secs(5);
@@ -49,8 +49,8 @@ pub(crate) struct Private {
     /// An open descriptor of the directory that contains the sockets. Clients connect through
     /// `/proc/self/fd`, since the path of a socket is limited to about a hundred bytes.
     _sockets: File,
-    /// Temporary certificates for this etcd. If authentication is enabled in the data, the recovery
-    /// needs them to connect as `root`.
+    /// Temporary certificates for this etcd. If the stored data has etcd's authentication enabled,
+    /// the recovery needs these certificates to connect as `root`.
     secured: Option<tls::throwaway::Throwaway>,
     /// The client URL. etcd starts to answer at this URL only after a leader has been elected.
     pub(crate) url: String,
@@ -74,8 +74,8 @@ impl Private {
         let url = |name| format!("unix:///proc/self/fd/{}/{name}", opened.as_raw_fd());
         let (url, early) = (url(CLIENT), url(PEER));
         // If authentication is enabled, a client needs a certificate to connect as `root`. quorate
-        // enables authentication only in clusters with their own CA. So create temporary
-        // certificates only for such a cluster.
+        // enables authentication only in clusters with their own CA. So create the temporary
+        // certificates only if this cluster has its own CA.
         let by_authority = tls::given(folder.path()).authority.exists();
         let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));

@@ -41,8 +41,9 @@ const ORDERS: usize = 4;
 /// The time limit for `etcd --version`. The command normally takes 40 ms, but much longer when
 /// hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The niceness of `etcd --version` when the agent is in no hurry. 19 is the lowest priority. This
-/// keeps the version checks from slowing down other work when many agents start on one machine.
+/// The nice value for running `etcd --version` when the check is not urgent. 19 is the lowest CPU
+/// priority. The low priority keeps the version checks from slowing down other work when many
+/// agents start on one machine.
 const LAST: i32 = 19;
 /// How long `etcd --version` may run at the lowest CPU priority. On a busy machine, such a process
 /// can starve. So after this time, the command is repeated at normal priority.
@@ -177,9 +178,11 @@ pub(crate) fn scrubbed(mut command: Command) -> Command {
 
 type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
-/// The only thread that starts children. The kernel sends the parent-death signal as soon as the
-/// thread that started the child ends, even if the agent keeps running. The threads of tokio may
-/// end early, so they must not start children.
+/// A dedicated thread that starts all child processes.
+///
+/// The kernel sends a child its parent-death signal when the *thread* that started the child ends,
+/// even if the agent keeps running. tokio's threads can end early, so a child that they started
+/// could be stopped by accident.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
 }
@@ -248,8 +251,8 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. The channel has room for every kind of signal
-        // that the agent sends, so it fills up only if the agent repeats a signal.
+        // channel means that the child has exited. A full channel means that the agent is repeating
+        // a signal, since the channel has room for every kind of signal that the agent sends.
         self.orders.try_send(signal).ok();
     }
 

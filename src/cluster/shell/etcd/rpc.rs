@@ -79,8 +79,8 @@ impl Rpc {
         }))
     }
 
-    /// Uses ordinary reads to determine a member's status. Every host may send such reads. This is
-    /// the fallback if the member allows only `root` to request its status.
+    /// Works out a member's status from ordinary reads, which every host may send. This is the
+    /// fallback for a member that answers status requests only for `root`.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -114,8 +114,8 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port. etcd answers on this port even
-    /// if it has not had a leader yet. From 3.6 on, the port serves only the member list. With
-    /// those versions, the returned status contains only the cluster ID and the member ID.
+    /// if it has not had a leader yet. etcd 3.6 and later serve only the member list on this port.
+    /// For these versions, the function fills in only the cluster ID and the member ID.
     ///
     /// The status is requested only after the member list contains `id`. etcd 3.4 panics if a
     /// status request arrives before it has read its own membership from its log.

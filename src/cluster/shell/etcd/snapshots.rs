@@ -187,8 +187,9 @@ fn folder(state: &Path) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Removes the oldest snapshots, judging by the times in their names. The new file `saved` is
-/// always kept, because it could look like the oldest if the clock has been set back.
+/// Removes the oldest snapshots, judging by the times in their names. Never removes `saved`, the
+/// snapshot that was just written. If the clock was set back, that file could appear to be the
+/// oldest.
 fn prune(folder: &Path, saved: &Path) -> io::Result<()> {
     let surplus = snapshot::surplus(&names_in(folder)).into_iter().map(|name| folder.join(name));
     surplus.filter(|path| path != saved).try_for_each(fs::remove_file)

@@ -129,8 +129,8 @@ impl Operator {
         Ok(files)
     }
 
-    /// Returns the machines that may deploy without an agent. A machine is included if its deployer
-    /// certificate was not revoked.
+    /// Returns the machines that may deploy without an agent. Machines whose deployer certificate
+    /// was revoked are left out.
     pub async fn deployers(&self) -> Result<Vec<String>, String> {
         deployers(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
     }
@@ -306,7 +306,8 @@ async fn share(client: &mut Client) -> Result<(), String> {
 }
 
 /// Creates the etcd user of a host if it is missing, and sets the user's rights. `slots` lists the
-/// resource kinds that the host may export. With `None`, an existing user keeps all its rights.
+/// resource kinds that the host may export. If `slots` is `None`, an existing user keeps all its
+/// rights.
 async fn admit(
     client: &mut Client,
     host: &str,

@@ -38,9 +38,9 @@ const CALM: Duration = Duration::from_secs(1);
 /// learner is starting, and after a membership change with an unknown result.
 const FORMING: Duration = Duration::from_millis(15);
 /// While a learner is catching up, the controller waits this long before it reacts to a store
-/// event. Every new host causes several events, and the delay lets one check of the cluster handle
-/// them all. The delay costs nothing, because the next membership change has to wait for the
-/// learner anyway.
+/// event. Every new host causes several events. With the delay, the controller checks the cluster
+/// once for all of them. The delay costs nothing, because the next membership change has to wait
+/// for the learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. The interval matters only until the
 /// learner opens its port. After that, a probe blocks until the learner answers.
@@ -49,8 +49,8 @@ const KNOCK: Duration = Duration::from_millis(5);
 const FRESH: Duration = Duration::from_secs(2);
 /// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
-/// The pause before a member is added at the address of a removed member. If the removal and the
-/// addition happen within one second, etcd reports the new member as removed.
+/// The pause before the controller retries adding a member at the address of a removed member. If
+/// both changes happen within one second, etcd mistakes the new member for the removed one.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished membership changes the history keeps.
 const HISTORY: usize = 200;
@@ -86,7 +86,7 @@ struct LeaderMemory {
     keeper: SpaceHistory,
     /// The reasons why hosts have to wait for a membership change, as they were last logged.
     said: Vec<String>,
-    /// Whether the membership has changed since the history of changes was last cut to [`HISTORY`]
+    /// Whether the history of membership changes has grown since it was last trimmed to [`HISTORY`]
     /// entries.
     changed: bool,
 }
@@ -204,10 +204,9 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // The controller cannot act until this host has claimed its name. The loop reads that claim
-        // from the channel `claim`, so also wake up when the channel changes. Watching the store is
-        // not enough: the watch fires before the channel is updated. The loop would then find no
-        // claim and go back to sleep.
+        // The controller cannot act until this host has claimed its name. So also wake up when the
+        // channel `claim` reports the claim. The store's watch reports it too, but too early:
+        // `claim` is still empty then, and the loop would go back to sleep.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -301,9 +300,9 @@ async fn look(
     }
 }
 
-/// Tries to make this agent the controller. Returns `None` if the host's name is not registered in
-/// the store, if another agent was faster, or if reading the cluster's state took longer than
-/// [`BRISK`].
+/// Tries to make this agent the controller. Returns `None` if this agent has not claimed its host
+/// name, or if another agent took the role first. Also returns `None` if reading the cluster's
+/// state took longer than [`BRISK`].
 async fn claim(
     agent: &Context,
     store: &EtcdStore,
@@ -493,8 +492,8 @@ async fn order_one(
     match outcome {
         Ok(order) => {
             fault::change(ticket.kind, "made");
-            // The next change is based on the cluster state in `look`. If etcd was slow to answer,
-            // that state is outdated by now. In that case, drop the next change.
+            // `change::next` plans the next change from the cluster state in `look`. Discard that
+            // plan if the state has become too old while the controller waited for etcd.
             let fresh = look.at.elapsed() <= FRESH;
             let next = change::next(ticket, look.seen, look.observation, now_seconds());
             let next = next.filter(|_| fresh);

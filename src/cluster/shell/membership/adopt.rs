@@ -47,8 +47,8 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let record = ClusterRecord {
         v: keys::VERSION,
         uuid: uuid::Uuid::new_v4().to_string(),
-        // The token is only needed to start an etcd member. With an external etcd, agents never do
-        // that.
+        // Leave the token empty. Agents need it only to start an etcd member, and they start no
+        // members for an external etcd.
         token: String::new(),
         created: now_seconds(),
         epoch: 0,

@@ -37,8 +37,8 @@ pub(crate) fn is_forgetful(agent: &Context) -> bool {
         && agent.folder.data() != DataOwner::Ours
 }
 
-/// Waits until this member can be removed, after its etcd data was lost. The removal is possible
-/// once the other voters have a quorum. Returns a description of the data loss.
+/// Called when this member's etcd data is lost. Waits until the other voters have a quorum, which
+/// they need in order to remove this member. Returns a description of the data loss.
 pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
@@ -98,8 +98,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If the parameter `after` is set, the function sleeps first.
-/// Each [`ProbeTiming`] has its own sleep time.
+/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the polling
+/// interval of that [`ProbeTiming`].
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,

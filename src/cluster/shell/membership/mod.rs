@@ -32,8 +32,8 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The agent's claim to its host name, at the time when the agent wrote its offer to run etcd.
-    /// Set only in the event that reports this write.
+    /// Set only if the event reports that the agent has written its offer to run etcd. The value is
+    /// the claim to the host name that the agent held during that write.
     claim: Option<NameClaim>,
 }
 

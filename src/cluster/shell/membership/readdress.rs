@@ -7,9 +7,9 @@ use crate::cluster::shell::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
 ///
-/// To detect a change, the function compares the URLs with those saved in the state directory.
-/// Reading the member list from the other voters instead could delay every start, because they may
-/// have no quorum until this member runs.
+/// To detect a change, the function compares the URLs with those saved in the state directory. It
+/// does not ask the other voters, because that could delay every start: they may have no quorum
+/// until this member runs.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

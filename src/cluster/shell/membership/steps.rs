@@ -99,9 +99,8 @@ fn known(agent: &Context) -> Vec<Url> {
 }
 
 /// Reads the cluster record, and checks that the state directory belongs to that cluster. A
-/// directory that has no cluster yet is assigned to this cluster. The function then saves the
-/// cluster's UUID in the directory. It also saves three etcd settings: the cluster ID, the token
-/// and the timeouts.
+/// directory that belongs to no cluster yet passes the check. The function then saves the cluster's
+/// UUID in the directory, along with etcd's cluster ID, token and timeouts.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join the cluster",
@@ -175,8 +174,8 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
 }
 
 /// Reads this host's nomination, which is the controller's instruction to start etcd. Also returns
-/// the store revision at which it was read. Pass that revision as `seen` in the next call, to wait
-/// until the nomination changes.
+/// the store revision at which it was read. If the caller passes that revision as `seen`, the next
+/// call waits until the nomination changes.
 pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<NominateRecord>, i64) {
     let key = PerHost::Nominate.of(&agent.host);
     if let Some(revision) = seen
@@ -246,8 +245,8 @@ pub(crate) fn resign(agent: &Context) {
 /// Asks the controller to remove this host's etcd member, if there is one. Retries until the
 /// request is in the store.
 ///
-/// The caller archives the etcd data only afterwards. As long as the request has not been written,
-/// an operator can still repair the data and keep the member.
+/// The caller must not archive the etcd data before this function returns. Until the request is
+/// written, an operator can still repair the data and keep the member.
 pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };

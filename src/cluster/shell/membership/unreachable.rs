@@ -43,8 +43,9 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     let mut clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
     let refused = || seeds.iter().zip(found).filter(|(_, found)| **found == ProbeResult::Refused);
-    // Suggest fixes for the two likely causes of a refused connection. A standalone agent does not
-    // listen for clients at all, and an agent in a cluster listens only on loopback by default.
+    // Suggest fixes for the two likely causes of a refused connection. Either the seed's agent runs
+    // standalone and does not listen for clients, or it listens only on loopback, which is the
+    // default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         clauses.push(
             "check that the agent on the seed host runs with --ideal-cluster-size and \
@@ -54,8 +55,8 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     } else if refused().next().is_some() {
         clauses.push("check that the agent on the seed host runs with --ideal-cluster-size".into());
     }
-    // Every seed refused the connection. Perhaps every host was started with the others as its
-    // seeds. In that case, no host creates the cluster.
+    // Every seed refused the connection. Perhaps all hosts were started with `--seeds` and are
+    // waiting for each other, so that no host creates the cluster.
     if seeds.len() > 1 && refused().count() == seeds.len() {
         clauses.push("if there is no cluster yet, start one of the hosts without --seeds".into());
     }

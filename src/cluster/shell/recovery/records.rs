@@ -11,8 +11,8 @@ use crate::store::{Op, Store, Txn};
 /// Updates the records in the store after a recovery. Returns the cluster's UUID from before the
 /// update.
 ///
-/// A restore creates a new cluster, with a new UUID and a new etcd cluster token. In that case,
-/// pass these two values in the parameter `other`.
+/// After a restore, pass the new cluster's UUID and etcd cluster token as `other`. After any other
+/// recovery, pass `None`.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,

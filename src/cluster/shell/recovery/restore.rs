@@ -1,6 +1,6 @@
 //! Creates a new cluster from a snapshot or from a learner's data. The cluster gets a new UUID and
-//! token, so members of the old cluster can never connect. A restore is rejected while the old
-//! cluster has a leader that answers.
+//! token, so members of the old cluster can never connect. A restore is rejected if the old cluster
+//! is reachable and still has a leader.
 
 use std::path::{Path, PathBuf};
 
@@ -28,8 +28,8 @@ pub(super) async fn run(
     alive(folder).await?;
     let own = folder.identity().cluster_uuid;
     let Created { uuid, former } = found(folder, etcd, (file, &[]), &[]).await?;
-    // A snapshot contains no CA. So if it comes from another cluster, the hosts of that cluster may
-    // have certificates that this host's CA does not accept.
+    // A snapshot does not contain the CA, so this host keeps its own CA. If the snapshot comes from
+    // another cluster, that cluster's hosts may need new certificates.
     let other_ca = own != Some(former) && tls::given(folder.path()).authority.exists();
     let next = if other_ca { RESET } else { REJOIN };
     let at = file.file_name().and_then(|name| name.to_str());

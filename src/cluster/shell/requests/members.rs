@@ -59,10 +59,10 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // The transaction's condition holds only while the target agent is running. Suppose that
-        // the command is written, but the response is lost. The target agent obeys and exits. The
-        // store client then repeats the transaction, and now the condition fails. So treat a
-        // repeated transaction as a success.
+        // Treat a repeated transaction as a success, even if its condition failed. The store client
+        // repeats a transaction when the response is lost. By then, the target agent may have
+        // obeyed the command and exited. The repeat then fails, because its condition requires that
+        // agent to be running.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

@@ -30,9 +30,8 @@ const AT_ONCE: usize = 4;
 /// The time limit for a read from the store. The limit is short, since a status report must also
 /// work without a quorum.
 const READ: Duration = Duration::from_secs(2);
-/// How many times to look in the store for the controller's latest view of the cluster, with
-/// [`PAUSE`] between attempts. After an election, the new controller needs a moment to write that
-/// view.
+/// How many times to try to read the controller's view of the cluster from the store. The attempts
+/// are [`PAUSE`] apart. After an election, the new controller needs a moment to write that view.
 const LOOKS: usize = 12;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -122,9 +121,9 @@ async fn records(agent: &Context) -> Option<Records> {
 /// Reads the state of the cluster that is needed to check a requested change. The controller
 /// publishes this state in the store, as an [`Explanation`].
 ///
-/// A record that was written during an election may say "no quorum". But a successful read from the
-/// store proves that there is a quorum. So such a record is outdated, and the function waits
-/// briefly for a newer one.
+/// An explanation that was written during an election may say "no quorum". It must be outdated,
+/// because reading it from the store needed a quorum. So the function waits briefly for a newer
+/// explanation.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {

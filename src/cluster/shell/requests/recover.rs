@@ -19,13 +19,13 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after this agent has stopped. It contacts the other voters to check
-            // again that the quorum is lost, using a certificate from the state directory. But a
-            // host with its own certificates (`--cert-file`) has none in that directory, so the
-            // recovery would fail.
+            // The recovery runs after this agent has stopped. It asks the other voters again
+            // whether the quorum is lost, and needs a certificate from the state directory for
+            // that. A host that uses `--cert-file` keeps no certificate there, so its recovery
+            // would fail.
             //
-            // With `--from`, the recovery needs no answers from the voters. So on a host with its
-            // own certificates, set `--from` to this host's name. Do so only if `lost()` above has
+            // With `--from`, the recovery needs no answers from the voters. So on a host that uses
+            // `--cert-file`, set `--from` to this host's name. Do so only if `lost()` above has
             // confirmed that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
@@ -59,8 +59,8 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
 }
 
 /// Checks that the quorum is lost. Returns `Ok(true)` if this is confirmed, and an error if the
-/// recovery must not run. `Ok(false)` means that the running agent cannot tell, and leaves the
-/// check to the recovery itself.
+/// recovery must not run. `Ok(false)` means that the running agent cannot tell. The recovery then
+/// makes this check after the agent has stopped.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     if view.quorum {

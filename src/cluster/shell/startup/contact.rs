@@ -73,9 +73,9 @@ pub(crate) async fn make(
         examined?;
     }
     match contact? {
-        // This host is missing from the member lists received so far. The agent would conclude that
-        // it was removed, and archive its data. To be sure, ask again and give every host enough
-        // time to answer.
+        // The hosts that answered so far do not list this member. That would make the agent archive
+        // its data, as after a removal. So first ask again, and give every host enough time to
+        // answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }
@@ -114,8 +114,8 @@ async fn contact(
         let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
-            // Ignore this answer: a host without a leader may return an old member list that
-            // predates this member.
+            // Ignore this answer. The host has no leader, so its member list may be from before
+            // this member joined.
             continue;
         }
         // If any host lists this member, try to start etcd. If the member was in fact removed, etcd

@@ -63,8 +63,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
     // `server()` finds the etcd program and checks its version, usually at the lowest CPU priority.
-    // But other hosts may be waiting for this host to create the cluster or to return as a member.
-    // In those two cases, use normal priority.
+    // Use normal priority if this host creates the cluster or is already a member, because other
+    // hosts may be waiting for it.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -87,9 +87,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // Do not start an etcd whose version is too far ahead of the version that wrote the data.
-    // Exception: if the cluster has no leader, the other members may need this member for a quorum.
-    // In that case, start etcd anyway and let it check the data itself.
+    // Do not start etcd if it is too new to upgrade the existing data directly. Exception: if the
+    // cluster has no leader, the other members may need this member for a quorum. In that case,
+    // start etcd anyway and let it check the data itself.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
@@ -109,7 +109,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         _ => tls.needs_token()?,
     }
     // This host is not a member now, but it may have been one in an earlier run. If so, it may
-    // still have a member's certificate and rights. The code below gives them up.
+    // still have a member's certificate and rights. `steps::resign` drops them below.
     let former = first == Start::Seek && identity.phase == Phase::None;
 
     let ours = !config.flags.no_server;

@@ -11,9 +11,9 @@ use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
 use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
-/// How long etcd's ports may stay in use after its process seems to have exited. The agent finds an
-/// etcd process by its command line in `/proc`. When a process exits, the kernel removes the
-/// command line first and closes the sockets later.
+/// How long etcd's ports may stay in use after its process seems to have exited. The agent
+/// considers etcd gone once its command line has disappeared from `/proc`. But the kernel closes
+/// the sockets of an exiting process only after that.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);

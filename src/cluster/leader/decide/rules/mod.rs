@@ -28,16 +28,16 @@ fn stranger(seen: &DecisionInput) -> Option<Action> {
     take_out(seen, foreign, "it was not added by quorate")
 }
 
-/// Rule 2: remove voters that have asked to leave. If the removal would leave fewer voters than
-/// [`DecisionInput::target`], promote a ready learner first.
+/// Rule 2: remove voters that have asked to leave. If fewer than [`DecisionInput::target`] voters
+/// would remain, promote a ready learner before the removal.
 fn leaving(seen: &DecisionInput) -> Option<Action> {
     let mut leavers: Vec<&Voter> = seen.voters.iter().filter(|v| v.leaving).collect();
     if leavers.is_empty() {
         return None;
     }
     // Voters that are down are removed first: they do not help the quorum, and may block other
-    // removals. The leader is removed last, so that the leadership is handed over only once, and
-    // never to a host that is also leaving.
+    // removals. The leader is removed last. This way, the leadership moves only once, and never to
+    // a host that is also leaving.
     leavers.sort_by_key(|v| (v.up, v.id == seen.leader, v.id));
     if seen.voters.len() <= seen.target()
         && let Some(promote) = promote_if_possible(seen)
@@ -54,9 +54,10 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
 /// vote, so that the number of voters does not grow.
 ///
-/// Without a replacement, dead voters are removed only if the failure tolerance rises. For example,
-/// a cluster with three live voters and a dead one has a quorum of three, and tolerates no failure.
-/// Without the dead voter, the quorum is two, and one voter may fail.
+/// If no host can replace a dead voter, that voter is removed only if the removal raises the
+/// failure tolerance. For example, a cluster with three live voters and a dead one has a quorum of
+/// three, and tolerates no failure. Without the dead voter, the quorum is two, and one voter may
+/// fail.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -101,8 +102,9 @@ fn shrink(seen: &DecisionInput) -> Option<Action> {
     take_out(seen, victim, "the cluster has too many voters")
 }
 
-/// Returns all voters, the least useful first: those that are down, then those that share a zone,
-/// then the newest.
+/// Returns all voters in the order in which they should be removed. Voters that are down come
+/// first, and the leader comes last. In between, voters that share a zone come before those that
+/// are alone in theirs. In a tie, the newest voter comes first.
 pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
     let mut order: Vec<&Voter> = seen.voters.iter().collect();
     order.sort_by_key(|v| {

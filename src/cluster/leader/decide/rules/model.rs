@@ -273,7 +273,8 @@ pub(super) fn check_removed(seen: &DecisionInput, id: u64) {
     assert!(seen.voters.len() > usize::from(seen.floor), "floor: {seen:?} removes {id}");
 }
 
-/// A dead voter without a replacement is removed only if that makes the cluster safer.
+/// Checks the removal of a dead voter that no host can replace. Such a removal must raise the
+/// failure tolerance.
 fn check_gain(seen: &DecisionInput, id: u64) {
     let Some(voter) = seen.voters.iter().find(|v| v.id == id) else { return };
     let less = seen.voters.len() > usize::from(seen.desired);
@@ -310,8 +311,8 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // `before.promoted()` predicts the state after a promotion. The predicted state and the
-        // real state must lead to the same choice of the next learner.
+        // `before.promoted()` predicts the state after a promotion. Check that the controller would
+        // add the same learner next in the predicted state as in the real state.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }
@@ -346,8 +347,8 @@ fn each_cluster(
     let each = KINDS.len() * usize::from(zones);
     for next in from..each {
         let kind = next / usize::from(zones);
-        // Renaming the zones gives an equivalent cluster. So skip the cases in which the first host
-        // is outside the first zone.
+        // The numbering of the zones does not matter. To avoid testing the same cluster twice,
+        // always put the first host in the first zone.
         let zone = (next % usize::from(zones)) as u8;
         if hosts.is_empty() && zone > 0 {
             continue;
@@ -518,8 +519,8 @@ fn voters_are_spread_over_zones_when_they_come_and_go() {
     growing.zones = vec![1, 1, 2];
     assert_eq!(next(&growing.observe()), Some(Action::AddLearner { host: "2".into() }));
     let mut shrinking = model(&[up(), up(), up(), up()], Policy { desired: 3, ..PLAIN });
-    // The newest voter is alone in its zone, so it stays. The first zone has two voters: the leader
-    // stays, and the other one is removed.
+    // Voters 1 and 2 share a zone, so one of them is removed instead of the newest voter. Voter 1
+    // is the leader, so voter 2 is chosen.
     shrinking.zones = vec![1, 1, 2, 3];
     assert!(matches!(next(&shrinking.observe()), Some(Action::Remove { id: 2, .. })));
 }

@@ -79,8 +79,8 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
         }
         Host::Spare => Host::Barred,
-        // Simulate an operator who manually adds a voter that is down. The cluster may then need
-        // one more vote for a quorum. So add the voter only if the failure tolerance is at least 1.
+        // Simulate an operator who manually adds a voter that is down. The extra voter can raise
+        // the quorum by one. So add it only if the cluster can tolerate a failure.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
@@ -156,8 +156,8 @@ fn turn(model: &mut Model, dice: &mut Dice) {
             let mut after = model.observe();
             after.leader = before.leader;
             check_step(&before, &after, &action);
-            // The case `luck == 1` simulates a lost response from etcd. The controller then still
-            // considers the change unfinished, and notices only in a later round that it was made.
+            // If `luck` is 1, keep the ticket open to simulate a lost response from etcd. The
+            // controller then learns only in a later round that the change was made.
             if luck > 1 {
                 model.ticket = None;
             }
