@@ -85,8 +85,8 @@ pub enum HostNameError {
     Start,
 }
 
-/// The name of a host in its cluster. It is also the name of a directory, so it contains no
-/// slashes.
+/// The name of a host in its cluster. The name is also used as a directory name, so it must not
+/// contain slashes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostName(Arc<str>);
 
@@ -126,8 +126,7 @@ pub fn encode_segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// Decodes a key segment. Returns `None` if the segment is not a possible output of
-/// [`encode_segment`].
+/// Decodes a key segment. Returns `None` if [`encode_segment`] could not have produced the segment.
 pub fn decode_segment(segment: &str) -> Option<String> {
     let text = percent_decode_str(segment).decode_utf8().ok()?.into_owned();
     (encode_segment(&text) == segment).then_some(text)

@@ -31,8 +31,8 @@
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-// Reading `QUORATE_CHECKOUT` makes cargo rebuild the library when the path of the checkout changes.
-// `.cargo/config.toml` sets the variable to that path.
+// `.cargo/config.toml` sets `QUORATE_CHECKOUT` to the path of the checkout. This line uses the
+// variable, so cargo rebuilds the library when that path changes.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 #[doc(hidden)]

@@ -38,8 +38,8 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The ID of the host's newest deploy that was rolled back. The host reports this ID to confirm
-    /// that it has processed the rollback.
+    /// The ID of the most recent rolled-back deploy for this host. By reporting the ID, the host
+    /// confirms that it has processed the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The deploy that the host should run but has rejected, or `None` if there is no such deploy.
@@ -123,8 +123,8 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
 /// they have seen the same exports.
 ///
 /// To compute `all`, call [`sum_of_set`] for each host and add up the results. The checksum covers
-/// the version of each host's exports, not their content. The content would not be comparable,
-/// because each host reads only the resource kinds that it collects.
+/// the version of each host's exports, not their content. Hosts could not compare content, because
+/// each host reads only the resource kinds that it collects.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();
     // Every host writes the digest to the store, so shorten it to save space. Half of the checksum

@@ -13,7 +13,8 @@ use crate::spec::{Fields, HostSelector};
 pub const DEFAULT_CHANNEL: &str = "default";
 
 /// The address of an export in the store. Host, kind, name and channel are read from the store key,
-/// never from the stored value. So the value cannot forge them.
+/// never from the stored value. So a forged value cannot make an export appear to come from another
+/// host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// The channel that the export is published in.

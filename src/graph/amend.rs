@@ -51,7 +51,8 @@ fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> 
 }
 
 fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
-    // Compare the origin (local or collected) too, because automatic edges depend on it.
+    // The origin (local or collected) must be unchanged too, because it affects which automatic
+    // edges the resource gets.
     before.receives == after.receives
         && before.origin == after.origin
         && before.meta.autoedge == after.meta.autoedge

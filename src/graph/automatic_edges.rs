@@ -13,8 +13,8 @@ use super::{Edge, EdgeOrigin, Graph, Origin};
 use crate::ident::ResourceId;
 use crate::kind::Hints;
 
-/// Adds the automatic edges. Returns one sentence for each edge that was omitted because it would
-/// close a cycle. The same graph always gets the same edges.
+/// Adds the automatic edges. An edge that would create a cycle is skipped. Returns one message for
+/// each skipped edge. The same graph always gets the same edges.
 pub fn add(graph: &mut Graph) -> Vec<String> {
     let managed = managed(graph);
     let wanted = wanted(graph, &managed);
@@ -105,9 +105,9 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 /// The strongly connected components of the graph, computed as if all automatic edges were already
 /// added. The map gives the number of each resource's component.
 ///
-/// An edge can close a cycle only if both ends are in the same component. So only those edges need
-/// the slow search for a cycle. Running that search once per edge would take quadratic time if many
-/// files depend on a long chain of resources.
+/// An edge can create a cycle only if both ends are in the same component. All other edges skip the
+/// slow search for a cycle. Without this shortcut, the time would be quadratic when many files
+/// depend on a long chain of resources.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);
@@ -143,8 +143,8 @@ impl<'a> Tangles<'a> {
     }
 }
 
-/// Whether `first` runs before `last`. Searches backwards, since few resources come before a
-/// directory, while thousands of files may come after it.
+/// Whether `first` runs before `last`. The search goes backwards from `last`, which is a directory.
+/// A directory has few predecessors, but it can have thousands of files as successors.
 fn runs_before(
     before: &BTreeMap<&ResourceId, Vec<&ResourceId>>,
     first: &ResourceId,

@@ -81,9 +81,9 @@ pub(super) fn local_vertex(
     })
 }
 
-/// Returns the resource without any state from earlier runs. Every resource of a new graph starts
-/// clean in this way. Afterwards, [`Graph::keep`] takes over the unchanged resources from the
-/// previous graph, together with their state.
+/// Returns the resource without any state from earlier runs. A new graph contains only such
+/// resources at first. [`Graph::keep`] then replaces each unchanged resource with its instance from
+/// the previous graph, which has the state.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
@@ -151,8 +151,7 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 
 /// The declared edges whose ends are both in the graph. An edge is left out while one of its
 /// resources has not been collected yet. Edges with the same ends are merged into one edge. The
-/// merged edge takes its name from the first edge that has a name. Its flag `notify` is set if any
-/// of the original edges has that flag.
+/// merged edge gets the first name found among them. It has `notify` set if any of them does.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

@@ -8,9 +8,9 @@ use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// Finds the absolute path of an input file. The argument is a normalised relative path. The
-/// argument ends with a slash if the path in the graph file does. The error says why the path
-/// cannot be resolved.
+/// A function that turns the normalised relative path of an input file into an absolute path. If
+/// the path has a trailing slash in the graph file, the argument has one too. The error says why
+/// the path cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {
@@ -23,10 +23,9 @@ impl ResourceSpec {
         for field in relative_inputs(kind, &self.fields) {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
-                // The export contains a relative path, which other hosts may be unable to use. For
-                // a resource that is exported but not applied here (`@@`), this is a warning rather
-                // than an error. This host never reads the path, and a collect rule can still
-                // replace it.
+                // Other hosts may be unable to use the relative path in this export. With `@@`,
+                // that is only a warning: this host does not apply the resource, and a collect rule
+                // can still replace the path.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);

@@ -13,8 +13,7 @@ use crate::kind::{self, FieldError, Kind, Resource};
 use crate::matching::{ThisHost, is_among};
 use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec};
 
-/// A cache for a resource's implementation. The resource's kind builds this implementation from the
-/// fields.
+/// A cache for the runnable [`Resource`] that is built from a resource's fields.
 ///
 /// The cache is passed from the parser to the graph, so that each resource is built only once.
 /// Changing the fields invalidates the cache. `==` ignores the cache, because its content depends
@@ -98,8 +97,8 @@ impl ResourceSpec {
     ///
     /// The built resource is cached, with two exceptions. A resource with relative input paths is
     /// not cached, because those paths are not resolved yet. A resource with a `hosts` selector is
-    /// not cached either. Caching it would make each agent keep the built resources of other hosts
-    /// in memory.
+    /// not cached either. Otherwise, each agent would keep resources in memory that are meant only
+    /// for other hosts.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         // Validate with placeholders for relative paths. `locate` sets the real paths later.
@@ -130,8 +129,8 @@ impl ResourceSpec {
         built.map_err(|found| found.into_iter().map(located).collect())
     }
 
-    /// Builds the resource from these fields. If a required field has not been received yet,
-    /// returns a placeholder that waits for the value.
+    /// Builds the resource from these fields. A required field may get its value later, through
+    /// `recv`. In that case, returns a placeholder resource that waits for the value.
     fn build_as(&self, kind: &Kind, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
         kind.build(&self.id, fields).or_else(|found| {
             let awaited = |one: &FieldError| {
@@ -222,7 +221,8 @@ impl Program {
         Cow::Owned(program)
     }
 
-    /// Searches the `hosts` lists for a name that differs from this host's name only in case.
+    /// Finds this host's name with different capitalisation in the `hosts` lists, such as `Web1`
+    /// for the host `web1`.
     pub fn name_in_other_case(&self, host: &ThisHost) -> Option<&str> {
         let rules = self.collect.iter().filter_map(|one| match one {
             CollectRule::Full(rule) => rule.hosts.as_ref(),
@@ -256,8 +256,8 @@ pub struct Collected {
     pub rule: Option<Arc<str>>,
     /// The directory that the resource is confined to, if any. The path is normalised and absolute.
     pub within: Option<Arc<Path>>,
-    /// Whether the export was withdrawn. If so, this resource undoes the original one, for example
-    /// with `state: absent`. The agent applies this removal once.
+    /// Whether the export was withdrawn. If so, this resource removes what the export had created,
+    /// for example with `state: absent`. The agent applies this removal once.
     pub gone: bool,
     /// The built resource.
     pub built: Built,

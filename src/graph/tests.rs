@@ -357,9 +357,9 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // Find out whether the `exec` resource remembers having run its command. Without a refresh,
-    // `refreshonly` skips the command. A resource that remembers an earlier run then sends nothing.
-    // A new resource sends a default value for `stdout`.
+    // Check whether the `exec` resource has run its command before. This run has no refresh, so
+    // `refreshonly` skips the command. The resource then sends its default value for `stdout`, but
+    // only if the command has never run.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

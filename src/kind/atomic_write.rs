@@ -66,8 +66,8 @@ pub(super) fn replace<'a>(
     replace_if(at, mode, fill, || Ok(()))
 }
 
-/// Like [`replace`], but calls `last` immediately before the new file replaces the old one, and
-/// stops if `last` fails.
+/// Like [`replace`], but calls the closure `last` just before the rename. If `last` fails, the old
+/// file stays in place.
 pub(super) fn replace_if<'a>(
     at: impl Into<ConfinedPath<'a>>,
     mode: u32,
@@ -82,9 +82,8 @@ pub(super) fn replace_if<'a>(
         let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
         match &old {
             Some(old) => carry(old, &file)?,
-            // The new file should get exactly `mode`, so restore the bits that the umask cleared.
-            // Do this only if the file's permissions are `mode` minus the umask. If they are not,
-            // the directory's default ACL has set them, and they are left alone.
+            // If only the umask has changed the permissions, set them to exactly `mode`. Any other
+            // permissions come from the directory's default ACL, and are kept.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }
@@ -101,8 +100,8 @@ pub(super) fn replace_if<'a>(
     write().map_err(|error| explain(at.path, &error))
 }
 
-/// The text to append to a run's outcome message if the replaced file had several hard links.
-/// `names` is the number of links.
+/// Returns a note for the run's message if the replaced file had other hard links. The parameter
+/// `names` is the file's link count.
 pub(super) fn unlinked(names: u64) -> &'static str {
     if names > 1 { " (its other hard links keep the old content)" } else { "" }
 }

@@ -25,8 +25,9 @@ const LABEL: &[u8] = b"security.selinux";
 /// The prefix of user-defined attributes.
 const NOTES: &[u8] = b"user.";
 
-/// Copies the attributes of `name` to the file `new`, if `name` is a regular file. Only the owner
-/// can access `new` until the caller sets the final mode.
+/// Copies the extended attributes from the file `name` in `dir` to the open file `new`. Does
+/// nothing unless `name` is a regular file. Only the owner can access `new` until the caller sets
+/// the final mode.
 pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<()> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     match openat(dir, name, flags, Mode::empty()) {

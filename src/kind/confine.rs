@@ -1,9 +1,9 @@
 //! Keeps the path of a collected resource inside the directory allowed by the collect rule. The
 //! path comes from another host, so it is not trusted.
 //!
-//! No symbolic link can lead out of that directory, no matter who creates the link, or when. Each
-//! part of the path is opened relative to its parent directory, which stays open. A `..` in a
-//! link's target can only lead back to one of these open directories.
+//! A symbolic link cannot lead out of that directory, even if it is created during a run. The path
+//! is opened one component at a time, and each directory stays open. A `..` in a link's target
+//! returns to the previous open directory, and fails if there is none.
 
 use std::ffi::OsString;
 use std::io;
@@ -52,8 +52,8 @@ struct Outside {
 }
 
 impl ConfinedPath<'_> {
-    /// Opens an ancestor directory of the path with `O_PATH`, to access the entries in that
-    /// directory.
+    /// Opens `directory`, which is an ancestor of the path. Returns an `O_PATH` handle for calls
+    /// such as `openat`.
     pub(super) fn directory(&self, directory: &Path) -> io::Result<OwnedFd> {
         let Some(within) = self.within else { return directory::directory(directory) };
         if !self.path.starts_with(within) {

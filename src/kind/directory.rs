@@ -2,9 +2,9 @@
 //! all later operations on the file use that handle.
 //!
 //! A symbolic link in the path is followed only if it is trusted. A link is trusted if it belongs
-//! to root or to the agent's user. A link is also trusted if its directory belongs to one of these
-//! two users and is writable by nobody else. Without this check, the owner of a directory in the
-//! path could redirect the agent to any place.
+//! to root or to the agent's user. It is also trusted if one of them owns the link's directory, and
+//! nobody else can write there. Without this check, a user who owns a directory in the path could
+//! use a link to redirect the agent to any file.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -77,8 +77,8 @@ pub(super) struct OpenDirectory<'a> {
 }
 
 /// Caches the most recently opened directory, so that later resource runs can reuse it. Clones
-/// share the cache. A resource with dependencies does not reuse a cached directory, because a
-/// dependency may have replaced that directory.
+/// share the cache. A resource with dependencies always opens its directory again, because a
+/// dependency may have replaced the directory.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
 
@@ -105,8 +105,8 @@ struct Kept {
 #[derive(Debug)]
 enum Asked {
     Not,
-    /// The thread has requested the lock, and holds it for as long as it keeps the directory open.
-    /// The guard is `None` if waiting for the lock timed out.
+    /// The thread has requested the lock. `_ours` holds the lock while the directory stays open, or
+    /// is `None` if the wait timed out.
     Given {
         _ours: Option<Ours>,
     },
@@ -417,7 +417,8 @@ impl Drop for Temporary<'_> {
 }
 
 /// The umask of the process, cached after the first call. It is read from `/proc`, because
-/// `umask(2)` would briefly change the umask, and a command could inherit the wrong value.
+/// `umask(2)` can read the umask only by changing it. A command that started at that moment would
+/// inherit the wrong value.
 pub(super) fn umask() -> u32 {
     static MASK: OnceLock<u32> = OnceLock::new();
     *MASK.get_or_init(|| {

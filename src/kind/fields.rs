@@ -15,8 +15,8 @@ use crate::spec::{Fields, Value};
 /// The longest path that the kernel accepts, in bytes, without the final NUL byte.
 const PATH_BYTES_MAX: usize = 4095;
 
-/// The error for a path that is too long. The agent needs an inotify watch for each directory in a
-/// path, so this limit also bounds the number of watches.
+/// Returns an error message if the path is too long. The length limit also bounds the number of
+/// inotify watches, because the agent needs one for each directory in a path.
 pub(super) fn too_long(path: &str) -> Option<String> {
     let bytes = path.len();
     (bytes > PATH_BYTES_MAX)

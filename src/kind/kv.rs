@@ -107,9 +107,8 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// Says whether the field `skiplessthan` is set, and whether values are compared as numbers or as
-/// text. With that field, a `kv` does not overwrite a greater value in the store, except on a
-/// refresh.
+/// How a `kv` compares values for the field `skiplessthan`: as numbers, as text, or not at all.
+/// With `skiplessthan`, a greater value in the store is overwritten only on a refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,
@@ -169,9 +168,9 @@ enum Tried {
     /// The write may still have taken effect. Suppose the store applies it, but the answer is lost.
     /// The client sends the write again, and the store rejects this duplicate.
     ///
-    /// If the write was sent more than once, this variant holds the message for a successful write,
-    /// such as "value set". The run reports that message if the next attempt finds the key already
-    /// correct.
+    /// So if the write was sent more than once, this variant holds a success message, such as
+    /// "value set". If the next attempt finds the key already correct, the run reports this
+    /// message.
     Refused(Option<String>),
 }
 
@@ -192,9 +191,9 @@ impl Kv {
         }
     }
 
-    /// Whether to skip the write because the field `skiplessthan` is set and the stored value is at
-    /// least `wanted`. The values are compared as text or as numbers. When they are compared as
-    /// numbers, a non-numeric stored value is always replaced.
+    /// Whether the field `skiplessthan` prevents the write. It does if the stored value is at least
+    /// `wanted`. The values are compared as text or as numbers. In a numeric comparison, a stored
+    /// value that is not a number is always replaced.
     fn skips(&self, stored: &[u8], wanted: &str) -> bool {
         let order = match self.skip {
             Skip::Never => None,
@@ -270,8 +269,9 @@ impl Kv {
 #[async_trait]
 impl Resource for Kv {
     fn watches(&self) -> Vec<Watch> {
-        // The host name is unknown here, so a resource with `mapped` watches the entries of all
-        // hosts. This is cheap, because the entries are few and seldom change.
+        // With `mapped`, each host has its own entry `KEY/HOST`. This method does not know the host
+        // name, so it watches the entries of all hosts. This is cheap, because the entries are few
+        // and seldom change.
         vec![Watch::Key(if self.mapped { format!("{}/", self.key) } else { self.key.clone() })]
     }
 

@@ -1,8 +1,8 @@
 //! The kind `line`: makes sure that a file contains an exact line, or does not contain it.
 //!
 //! The resource watches the file. It does not create missing directories and does not follow a
-//! symbolic link. Just before replacing the file, the resource reads it again, so that recent
-//! changes by other programs are not lost.
+//! symbolic link. Just before replacing the file, the resource reads it again. If another program
+//! has changed the file in the meantime, the edit starts over.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;

@@ -57,8 +57,7 @@ pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
 
-/// The type of a field. The type decides how the literal text of a scalar in the graph file is
-/// parsed.
+/// The type of a field. It decides how the field's value in the graph file is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
     /// Any scalar, as its raw text.
@@ -221,9 +220,9 @@ impl Kind {
         (self.aspects)(id, fields)
     }
 
-    /// The hint to show when a resource has to make the same repair again and again. The hint names
-    /// the likely cause: another program or host. Returns `None` if frequent changes can be normal
-    /// for this resource, as for a copy of a file that is often updated.
+    /// The hint to show when a resource keeps repeating the same repair. It names the likely cause:
+    /// another program or host undoes the change. Returns `None` if frequent changes can be normal,
+    /// for example when the resource copies a file that is often updated.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
@@ -310,9 +309,9 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Makes the file watcher ignore the event when this resource renames a temporary file into
-    /// place. Otherwise that event would trigger another run. Use this field only if no other user
-    /// can write to the file.
+    /// Keeps the resource's own writes from triggering another run. It makes the file watcher
+    /// ignore the rename of a temporary file into place. Use this field only if no other user can
+    /// write to the file.
     pub mover: MoveAnnouncer,
     /// Caches an open directory handle, so that consecutive resource runs on one thread can share
     /// it.
@@ -341,8 +340,8 @@ impl SentValues {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Records that the value named `key` cannot be sent. The parameter `why` must continue a
-    /// sentence that starts with that name. Example: `is longer than 64 KiB; write it to a file`.
+    /// Records that the value named `key` cannot be sent. In the error message, the text `why`
+    /// directly follows the name. Example: `is longer than 64 KiB; write it to a file`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }
@@ -417,10 +416,10 @@ impl PathsInGraph {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether `purge` may treat every file outside the graph as unmanaged. Returns false if the
-    /// graph might lack files that this host collected earlier (see [`PathsInGraph::as_sure`]). In
-    /// that case, `purge` spares the files that it found on its first run, and removes only files
-    /// that appear later.
+    /// Whether `purge` can be sure that a file is unmanaged if the graph does not list it. Returns
+    /// false if the graph might lack files that this host collected earlier (see
+    /// [`PathsInGraph::as_sure`]). In that case, `purge` spares the files that it found on its
+    /// first run, and removes only files that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }
@@ -490,9 +489,8 @@ pub trait Resource: Send + Sync + Debug {
     async fn run(&self, cx: &Context) -> Result<Outcome, String>;
 }
 
-/// The outcome of a run that needed to change nothing on the host. Normally this is `Unchanged`. If
-/// the run is a refresh, a change is reported anyway, because only a change notifies dependent
-/// resources.
+/// The outcome of a run that had nothing to change. Normally this is `Unchanged`. A refresh is
+/// reported as a change, so that the resource passes the notification on to its dependents.
 fn passed_on(cx: &Context) -> Outcome {
     match (cx.refresh, cx.apply) {
         (false, _) => Outcome::Unchanged,

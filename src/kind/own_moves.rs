@@ -2,9 +2,9 @@
 //! temporary file into place. It must ignore the inotify event for that move, or it would mistake
 //! the move for a change by another program.
 //!
-//! Before a run renames a temporary file, it registers ("announces") the temporary name here. Each
-//! announcement suppresses only one event, so that no other move is ignored. Other resources that
-//! watch the same path still get the event.
+//! Before a run renames a temporary file, it registers ("announces") the temporary name here. The
+//! resource then ignores the event for this one rename, and no others. Other resources that watch
+//! the same path still get the event.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of entries in [`OwnMoves`], far above the number of concurrent runs. When the
-/// limit is reached, all entries are dropped. Without a limit, entries for watches that no longer
-/// exist would pile up.
+/// limit is reached, all entries are dropped. The limit is needed because entries stay behind when
+/// their watch is removed.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// A list of the temporary files that the agent itself has renamed. Each file stays on the list
@@ -23,7 +23,7 @@ pub struct OwnMoves(Arc<Mutex<HashMap<OsString, u64>>>);
 
 impl OwnMoves {
     /// Removes a temporary file's name from the list. Returns the ID of the watch that must ignore
-    /// the renaming of this file.
+    /// the event for this file's rename.
     pub fn take(&self, temporary: &OsStr) -> Option<u64> {
         self.lock().remove(temporary)
     }

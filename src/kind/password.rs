@@ -21,9 +21,9 @@ use crate::spec::{Fields, Value};
 /// file format, and on every keyboard.
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Random bytes at or above this value are discarded. A byte selects a character by `byte % 62`,
-/// and 256 is not a multiple of 62. With all 256 values, the first 8 characters of [`ALPHABET`]
-/// would be more likely than the rest.
+/// Random bytes at or above this value are discarded. A byte selects the character at index
+/// `byte % 62` in [`ALPHABET`]. If all 256 byte values were used, the first 8 characters would be
+/// more likely than the rest.
 const FAIR: usize = 256 - 256 % ALPHABET.len();
 
 /// The default length, as in mgmt.

@@ -146,8 +146,8 @@ impl Tar {
             let dir = way.dir().try_clone_to_owned();
             let root = dir.and_then(Root::of);
             let mut root = root.map_err(|error| in_words(path, &error))?;
-            // A stack avoids recursion, so that directories can have any depth. Names are pushed in
-            // reverse, so that they reach the archive in sorted order.
+            // Use an explicit stack, because recursion would limit the depth of directories. Names
+            // are pushed in reverse, so that they reach the archive in sorted order.
             let mut waiting = vec![PathBuf::from(name)];
             while let Some(entry) = waiting.pop() {
                 let below = self.append(&mut builder, &mut root, &entry);

@@ -102,8 +102,8 @@ impl Filter {
         self.bounds(&Asked { subject, me }).0
     }
 
-    /// Returns two flags for an export with unknown fields: whether the condition could be true,
-    /// and whether it could be false.
+    /// Evaluates the condition before the export's fields are known. Returns the pair (could be
+    /// true, could be false).
     fn bounds(&self, asked: &Asked<'_>) -> (bool, bool) {
         match self {
             Filter::All(list) => list.iter().fold((true, false), |(holds, fails), one| {
@@ -119,7 +119,8 @@ impl Filter {
                 (may_not, may)
             }
             Filter::Part(Part::Field(_), ..) | Filter::If(_) => (true, true),
-            // Either result is possible, since the host's labels may not be known yet.
+            // The condition could be true or false, because the labels of the exporting host may
+            // not be known yet.
             Filter::Label(Whose::Host, ..) => (true, true),
             known => {
                 let holds = known.ask(asked).is_none();
@@ -136,8 +137,8 @@ impl Filter {
                 for one in list {
                     misses.push(one.ask(asked)?);
                 }
-                // If a condition could not be evaluated, report that condition. Such a report is
-                // more useful than one about a condition that is just false.
+                // No condition in the list is true. Prefer to report one that could not be
+                // evaluated, because that helps the user more than one that is simply false.
                 let at = misses.iter().position(|miss| miss.skipped).unwrap_or(0);
                 let miss = (at < misses.len()).then(|| misses.swap_remove(at));
                 Some(miss.unwrap_or_else(|| Miss::no("any", "the list is empty".to_owned())))

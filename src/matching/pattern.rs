@@ -72,8 +72,8 @@ fn is_plain(glob: &str) -> bool {
     !glob.is_empty() && !glob.contains(['*', '?', '[', ']', '{', '}', '\\'])
 }
 
-/// Compiles a glob. Does not use globset's own compiler, which panics if compilation fails.
-/// Compilation fails if braces are nested more deeply than the regex library allows.
+/// Compiles a glob to a regex. globset's own compiler is avoided, because it panics if the regex
+/// does not compile, for example with very deeply nested braces.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
         return Err("an empty glob matches nothing".to_owned());
@@ -94,8 +94,8 @@ fn regex(text: &str) -> Result<Regex, String> {
     if text.len() > REGEX_BYTES_MAX {
         return Err(format!("a regex may have at most {REGEX_BYTES_MAX} bytes"));
     }
-    // Compile the regex without anchors first. Wrapping it in `^(?:…)$` could hide unbalanced
-    // parentheses.
+    // Check the regex before adding the anchors. An invalid regex such as `a)(b` would become valid
+    // inside `^(?:…)$`.
     let build = |text: &str| RegexBuilder::new(text).size_limit(REGEX_SIZE_MAX).build();
     build(text).and_then(|_| build(&format!("^(?:{text})$"))).map_err(|why| {
         let why = why.to_string();
@@ -141,8 +141,8 @@ impl Test {
         }
     }
 
-    /// Whether the label's value passes the test. A missing label matches no pattern, not even a
-    /// negated one.
+    /// Whether the label's value passes the test. If the label is missing, every pattern fails,
+    /// including a negated pattern.
     pub(super) fn holds(&self, value: Option<&str>) -> bool {
         match self {
             Test::Exists(wanted) => value.is_some() == *wanted,

@@ -91,8 +91,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
-/// Explains one export. `became` is the ID of the resource that was made from the export. If there
-/// is no such resource, `held` may contain a message with the reason.
+/// Explains what happened to one export. If the export was turned into a resource, the parameter
+/// `became` is that resource's ID. Otherwise, the parameter `held` may give the reason.
 fn explained(
     export: &Export,
     is_proved: bool,

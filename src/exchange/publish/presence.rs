@@ -13,8 +13,8 @@ pub struct AgentInstance {
     pub instance: String,
     /// A random UUID that the agent generates each time it starts.
     pub run: String,
-    /// The revision at which the cluster reserved the host name for this agent. `None` while the
-    /// agent has no such claim.
+    /// The revision at which the cluster reserved the host name for this agent. `None` if the name
+    /// is not reserved for this agent.
     pub named_at: Option<i64>,
 }
 
@@ -54,9 +54,9 @@ pub enum PresenceState {
         /// The revision of the presence record.
         revision: i64,
     },
-    /// An earlier agent wrote the presence record, and the cluster has since given that agent's
-    /// host name to this agent. This happens when a host is reinstalled, or when a snapshot is
-    /// restored on a new machine.
+    /// The presence record belongs to the previous owner of the host name. The cluster has since
+    /// reassigned the name to this agent. This happens when a host is reinstalled, or when a
+    /// snapshot is restored on a new machine.
     Inherited {
         /// The session ID of the agent that had the host name before. This agent continues under
         /// the same ID, so that the old exports do not expire before they are replaced.
@@ -82,9 +82,8 @@ pub enum PresenceState {
 /// Finds out who owns the host's presence record.
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
-/// has not published yet. A second agent with a copy of the state directory has the same identity
-/// as this agent. This function detects the second agent if that agent has published after the
-/// revision `written`.
+/// has not published yet. A later publication by another process reveals a second agent that runs
+/// on a copy of this agent's state directory. Such an agent has the same identity as this agent.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,
@@ -112,9 +111,9 @@ pub fn standing(
     }
 }
 
-/// Whether another process with the same state directory has published after this process's last
-/// write. In that case, this process stops publishing. If both continued, they would overwrite each
-/// other's exports forever.
+/// Whether a second agent, running on a copy of the state directory, has published since this
+/// process last wrote. In that case, this process stops publishing. If both continued, they would
+/// overwrite each other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);
     written > 0 && other && own.revision > Some(written)

@@ -35,8 +35,8 @@ pub struct WantedExport {
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
-    /// Set if publishing has to wait until this local resource starts to run. Until then, the store
-    /// keeps the earlier version of the export.
+    /// The local resource that must start to run before the export is published, if any. Until
+    /// then, the store keeps the earlier version of the export.
     pub awaits: Option<ResourceId>,
 }
 

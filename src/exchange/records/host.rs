@@ -46,8 +46,8 @@ pub struct Publisher {
     /// The session ID of the agent that wrote this record. The host's exports are live as long as
     /// the host's presence record contains the same session ID.
     pub session: String,
-    /// The version number ("generation") of the last completely written export set. Records with a
-    /// higher generation belong to a set that is still being written.
+    /// The version number ("generation") of the exports that the host last finished publishing. A
+    /// record with a higher number belongs to an update that is not finished yet.
     #[serde(rename = "gen")]
     pub generation: u64,
     /// How many exports the host has published in this generation.

@@ -7,8 +7,8 @@ use crate::exchange::{Address, ExportTopic};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::PREFIX;
 
-/// The key segment for export records. In a key, it comes directly after [`PREFIX`]. The same is
-/// true for the segments below.
+/// The key segment for export records. Like the other segments below, it directly follows
+/// [`PREFIX`] in a key.
 const RECORD: &str = "x";
 /// The first segment of the key `xo/HOST`. The record under this key summarises the host's exports.
 const PUBLISHER: &str = "xo";
@@ -33,8 +33,8 @@ pub enum Key {
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// A key that keeps a host's exports live after the host has gone offline. The number is the
-    /// length of this period, in seconds.
+    /// A key that keeps a host's exports live for the given number of seconds after the host has
+    /// gone offline.
     Lifetime(HostName, u64),
     /// The settings that operators have given a host, such as its labels.
     Host(HostName),
@@ -82,8 +82,8 @@ pub fn bodies_prefix(from: &HostName) -> String {
     format!("{PREFIX}{BODY}/{}/", encode_segment(from.as_str()))
 }
 
-/// Returns the store key for one piece of an export's large fields, which are stored apart from the
-/// export's record. `digest` is the hash of all pieces together, in the form `sha256:HEX`.
+/// Returns the store key for one piece of a body. A body holds the fields of a large export, split
+/// into pieces. `digest` is the hash of all pieces together, in the form `sha256:HEX`.
 pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
     let digits = digest.strip_prefix("sha256:").unwrap_or(digest);
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))
@@ -97,9 +97,9 @@ pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
     (chunk(from, &found.0, found.1) == key).then_some(found)
 }
 
-/// The prefix that covers the exports (`x/`), each host's summary of its exports (`xo/`), and
-/// separately stored large fields (`xb/`). A single watch on this prefix receives all of these in
-/// the order in which they were written.
+/// The common prefix of export records (`x/`), publisher records (`xo/`) and separately stored
+/// large fields (`xb/`). One watch on this prefix receives the changes to all three in the order in
+/// which they were written.
 pub fn exports_prefix() -> String {
     format!("{PREFIX}{RECORD}")
 }

@@ -1,6 +1,7 @@
 //! A checksum over the export records of one host. A collecting host uses it to detect whether all
-//! these records have arrived. The order of the records does not matter. The checksum need not
-//! resist forgery: a host writes only its own checksum, and it already controls its own exports.
+//! these records have arrived. The order of the records does not matter. The checksum need not be
+//! cryptographically secure. A host gains nothing by forging it, because it covers only that host's
+//! own exports.
 
 use sha2::{Digest, Sha256};
 

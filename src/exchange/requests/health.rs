@@ -2,9 +2,8 @@
 //! decision depends on the code that starts the message, such as `XC05`. These codes are part of
 //! quorate's interface.
 
-/// Whether the message reports a missing resource: an export that is not applied, or an export of
-/// this host that is not published. Exports that a policy or a rule excludes do not count as
-/// missing.
+/// Whether the message degrades the agent's health. It does if an export could not be applied or
+/// published. It does not if a policy or a rule excludes the export on purpose.
 pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {

@@ -40,8 +40,8 @@ pub struct Row {
     pub to_labels: Option<Json>,
     /// The export's lifetime: `session`, `permanent` or a duration.
     pub life: String,
-    /// One of `live`, `gone` (expired after its host went offline), `decommissioned`, `denied` (by
-    /// the policy) and `unreadable`.
+    /// The export's state: `live`, `gone` (expired after its host went offline), `decommissioned`,
+    /// `denied` (by the policy) or `unreadable`.
     pub state: String,
     /// Details about the state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,8 +65,8 @@ pub struct Row {
     /// The export's fields, if the request asked for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fields: Option<serde_json::Map<String, Json>>,
-    /// A reference to fields that are too large for the record and must still be fetched. Always
-    /// `None` if the request did not ask for fields.
+    /// Set if the export's fields must still be fetched, because they are too large to be stored in
+    /// the record. Always `None` if the request did not ask for fields.
     #[serde(skip)]
     pub missing_body: Option<Body>,
 }
@@ -133,9 +133,8 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// An export can have a lifetime: it stays valid for that many seconds after its host's agent
-    /// has stopped. This set holds the lifetimes that have not run out, as pairs of host and
-    /// seconds.
+    /// The export lifetimes that have not run out, as pairs of host and seconds. For example,
+    /// `(web1, 60)` covers the exports that stay valid for 60 seconds after web1's agent stops.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

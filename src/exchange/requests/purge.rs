@@ -13,9 +13,9 @@ use crate::exchange::records::{keys, record};
 use crate::ident::HostName;
 use crate::store::{Compare, Entry, Op};
 
-/// Finds the data that the remaining exports of `host` still need after a purge. A large export
-/// stores its fields outside its record, in a "body". This function returns the digests of the
-/// bodies to keep. The parameter `gone` holds the keys of the purged records.
+/// Returns the digests of the bodies that must survive a purge, because remaining exports of `host`
+/// use them. A body holds the fields of a large export, outside the export's record. The parameter
+/// `gone` holds the keys of the purged records.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)
@@ -36,10 +36,10 @@ fn left<'a>(
     })
 }
 
-/// Builds the operation that updates a host's summary of its exports (the publisher record) after a
-/// purge. The parameter `gone` holds the keys of the purged records. Also returns a condition,
-/// which checks that the summary has not changed in the meantime. Add the operation and the
-/// condition to the last transaction of the purge.
+/// Builds the update of a host's publisher record (the summary of its exports) after a purge.
+/// Returns a condition and an operation. Add both to the last transaction of the purge. The
+/// condition fails if the publisher record has changed since it was read. The parameter `gone`
+/// holds the keys of the purged records.
 ///
 /// Returns `None` if the host runs an older agent, which publishes no checksums.
 pub fn closing(

@@ -1,5 +1,5 @@
-//! Tracks the records of each exporting host, and a summary of all hosts. A host's previous exports
-//! stay in use until all records of its new set have arrived.
+//! Tracks the records of each exporting host, and maintains a summary of all hosts. A host's
+//! previous exports stay in use until all records of its new set have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,10 +48,10 @@ struct Total {
 #[derive(Debug, Default)]
 pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
-    /// The large exports, whose fields are stored outside their records.
+    /// The addresses of the exports that are too large to store their fields in their record.
     pub(super) apart: BTreeSet<Address>,
-    /// The number of large exports that still lack their fields. The local agent fetches such
-    /// fields separately from the export's record.
+    /// The number of exports whose fields the local agent still has to fetch. Large exports store
+    /// their fields outside their record.
     waiting: usize,
     totals: BTreeMap<String, Total>,
     /// Maps each generation to its number of records. A generation is a version number of the
@@ -60,7 +60,8 @@ pub(super) struct Host {
     /// The exports that have changed in [`Self::records`], but have not been copied to
     /// [`Self::settled`] yet.
     dirty: BTreeSet<Address>,
-    /// The version of the host's exports that is in use: the last one that arrived completely.
+    /// The host's exports that are currently in use. They are replaced only when all records of a
+    /// newer version have arrived.
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
@@ -78,13 +79,11 @@ pub(super) struct Host {
     /// Whether the local agent has received all of the host's latest exports. See
     /// [`Self::is_complete`].
     pub(super) whole: bool,
-    /// The state of the host, such as whether it was online, when [`Self::settle`] last ran. If the
-    /// state has changed since then, any of the host's exports may have expired or become live
-    /// again.
+    /// The host's state at the last call of [`Self::settle`], for example whether it was online.
+    /// When this state changes, all exports of the host must be checked again for expiry.
     shown: Shown,
-    /// The checksum that was last added to [`Summary`] for this host. [`Summary`] holds the sum of
-    /// the checksums of all hosts. An update subtracts this value from the sum, and adds the host's
-    /// new checksum.
+    /// This host's share of the total checksum in [`Summary`]. To update the total, the summary
+    /// subtracts this value and adds the host's new checksum.
     pub(super) counted: Option<Sum>,
 }
 

@@ -47,8 +47,9 @@ impl Interest {
         slots
     }
 
-    /// Returns a function that decides whether an export's fields are worth fetching. The function
-    /// cannot see the fields yet, so it returns true whenever a rule could still match.
+    /// Returns a function that decides whether an export's fields are worth fetching. Without the
+    /// fields, it cannot evaluate a collect rule completely. So it returns true if any rule might
+    /// select the export.
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Legacy { .. } => None,

@@ -1,10 +1,11 @@
-//! The roster turns changes of the store into the list of live exports. The cost of an update
-//! depends on the size of the change, not on the number of exports.
+//! The roster keeps a list of the live exports, and updates it when the store changes. The cost of
+//! an update depends on the size of the change, not on the number of exports.
 //!
 //! A host's exports arrive as separate records, but the roster switches to the new exports all at
 //! once. The exporting host also writes a summary, the publisher record, with a checksum for each
-//! topic (channel and kind). For each topic that it watches, the roster compares this checksum with
-//! the records that have arrived. Until all checksums match, the previous exports stay in use.
+//! topic (channel and kind). The roster computes the same checksums from the records that have
+//! arrived, for the topics that it watches. Until all checksums match, the previous exports stay in
+//! use.
 //!
 //! An export with the lifetime `session` stays live until the session of the publishing agent ends.
 //! The host's presence record names the current session.
@@ -111,9 +112,9 @@ impl Roster {
         self.settle() || fewer
     }
 
-    /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag, which
-    /// is true if the host is online. An online host is still writing its records, or will repair
-    /// them. The records of an offline host stay incomplete.
+    /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag that
+    /// says whether it is online. An online host will still write the missing records, but an
+    /// offline host cannot.
     pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
         let open = self.summary.open.iter();
         open.map(|name| (name, self.hosts.get(name).is_some_and(|host| host.present.is_some())))
@@ -205,8 +206,8 @@ impl Roster {
         self.behind.catch_up(exports, &self.live);
     }
 
-    /// The data that `host` has published in the store, including its export records and the record
-    /// that summarizes them.
+    /// Everything that `host` has published in the store, including its export records and its
+    /// publisher record.
     pub fn own(&self, host: &HostName) -> StoredExports {
         let Some(known) = self.hosts.get(host) else { return StoredExports::default() };
         StoredExports {
@@ -237,7 +238,7 @@ impl Roster {
     }
 
     /// The etcd leases that keep the exports of `host` from expiring after that host has stopped.
-    /// The key of the map is the number of seconds by which an export outlives the host.
+    /// The map key is the time until the exports expire, in seconds after the stop.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }

@@ -150,9 +150,9 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Give each record a version number (generation) from 1 to 4. A record of version N is used
-    // only after its host has announced version N or higher. The last announcement of h1 and h2 is
-    // version 5 (see below), so all their records become usable.
+    // Give each record a version number (generation) from 1 to 4. The roster uses a record once the
+    // host's publisher record has reached the same version or a higher one. The publisher records
+    // of h1 and h2 end at version 5 (see below), so all their records are used in the end.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -226,9 +226,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
 
 /// The exports in `roster`, except those of h10.
 ///
-/// A test checks that the order of changes does not affect the resulting exports. That is true only
-/// for a host that marks its exports as complete with a publisher record. h10 never writes such a
-/// record.
+/// h10 is left out because it never writes a publisher record, which marks a host's exports as
+/// complete. So the exports of h10 can depend on the order in which changes arrive.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()
@@ -245,8 +244,8 @@ proptest! {
         let mut read = Roster::default();
         read.replace("", snapshot);
         prop_assert_eq!(settled(&played), settled(&read));
-        // The roster `played` has computed its digest and host lists incrementally. They must equal
-        // those of the roster `read`, which has read everything at once.
+        // `played` received the changes step by step, and `read` loaded one snapshot. Both rosters
+        // must have the same digest and the same host lists.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
         prop_assert!(played.incomplete().eq(read.incomplete()));
@@ -271,8 +270,8 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Update the list after only about half of the changes, so that one update often has to
-            // cover several changes.
+            // Skip about half of the calls to `catch_up`, so that one call often has to apply
+            // several changes.
             if at % 2 == 0 {
                 roster.catch_up(&mut list);
                 prop_assert_eq!(&list, &roster.exports());

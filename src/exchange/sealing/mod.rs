@@ -6,8 +6,9 @@
 //! therefore not written again.
 //!
 //! The ciphertext is bound to the export's host, channel, kind and name, and to its labels,
-//! recipients and unencrypted fields. Decryption fails if someone copies the ciphertext into
-//! another export, or changes any of these, such as the path of a file.
+//! recipients and unencrypted fields. So decryption fails if someone copies the ciphertext into
+//! another export. It also fails if someone changes one of these values, for example the
+//! unencrypted path of a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +29,8 @@ use crate::seal::{PrivateKey, PublicKey, SealedData};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Change, Entry, Snapshot};
 
-/// A constant that is authenticated along with every ciphertext, as part of the AEAD associated
-/// data. A ciphertext that was made for another purpose therefore fails to decrypt.
+/// A fixed text that is part of the AEAD associated data of every ciphertext. A ciphertext that was
+/// made for another purpose therefore fails to decrypt.
 const PURPOSE: &str = "quorate sealed fields 1";
 /// Sealed data is padded to a multiple of this many bytes, to hide the length of a password.
 const PAD: usize = 256;
@@ -67,8 +68,8 @@ impl Keys {
         keys
     }
 
-    /// Drops all public keys except the one of `host`. This is needed because reading the store by
-    /// prefix can also return the keys of other hosts: the prefix for `web1` matches `web10` too.
+    /// Keeps only the public key of `host`. Use this after a read by prefix, which can return other
+    /// hosts too: the prefix for `web1` also matches `web10`.
     #[must_use]
     pub fn only(mut self, host: &HostName) -> Self {
         self.0.retain(|name, _| name == host);

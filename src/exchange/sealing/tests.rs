@@ -1,5 +1,5 @@
-//! Tests which hosts can decrypt sealed fields, what a hostile host can achieve, and what the
-//! messages reveal.
+//! Tests which hosts can decrypt sealed fields. Also tests forged exports, and that messages reveal
+//! no secrets.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -116,8 +116,8 @@ impl Judge {
     /// Whether the policy lets a host publish at least some exports of this kind on this channel.
     /// Returns `None` if no rule decides.
     ///
-    /// Ignores rules that deny only certain resource names, because other names may still be
-    /// allowed. [`Judge::ruling`] applies those rules to each individual export.
+    /// A rule that denies only certain resource names is skipped, because the host may still export
+    /// other names. [`Judge::ruling`] applies such a rule to each individual export.
     pub fn permits(
         &self,
         (channel, kind): (&str, &str),

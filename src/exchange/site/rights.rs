@@ -47,8 +47,8 @@ pub fn slots(
     hosts.iter().map(of_host).collect()
 }
 
-/// Lists all known channels: the default channel, those with stored exports, those that the policy
-/// names, and those in the parameter `more`.
+/// Lists all known channels: the default channel, the channels of stored exports, the channels
+/// named in the policy, and the parameter `more`.
 fn channels(parts: &StoredSite, policy: &Policy, more: &BTreeSet<String>) -> BTreeSet<String> {
     let mut channels = more.clone();
     channels.insert(DEFAULT_CHANNEL.to_owned());

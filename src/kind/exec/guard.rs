@@ -18,7 +18,7 @@ pub(super) struct Equals {
 }
 
 impl Equals {
-    /// Whether the output of `ifcmd` equals the text in the field `output` or `stdout`. A final
+    /// Whether `ifcmd` printed one of the expected texts, `self.output` or `self.stdout`. A final
     /// line break is ignored.
     fn matches(&self, ended: &Ended) -> bool {
         let same = |wanted: &Option<String>, printed: Option<&str>| match (wanted, printed) {

@@ -1,8 +1,8 @@
 //! The kind `exec`: runs a command. Guards are conditions, such as `ifcmd` or `creates`, that can
 //! prevent the command from running.
 //!
-//! If the guards allow it, the command runs when the resource starts or is notified, and after each
-//! event from `creates`, `mtimes`, `watchfiles` or `watchcmd`.
+//! The command runs when the resource starts, when it is notified, and after each event from
+//! `creates`, `mtimes`, `watchfiles` or `watchcmd`. Each time, the guards are checked first.
 //!
 //! If the field `shell` is set, that shell interprets the command. If the field `args` is set, the
 //! arguments are passed unchanged. With neither field, the command is split at white space, and
@@ -40,8 +40,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     Ok(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
 }
 
-/// The values that stand in for the command's output until the command has run for the first time.
-/// Other resources receive them with `recv`.
+/// Default values for the command's output. Other resources receive them through `recv` until the
+/// command has run for the first time.
 #[derive(Debug, Default)]
 struct Fallback {
     output: Option<String>,
@@ -95,8 +95,8 @@ impl Settings {
             if is_newer(times, &last) {
                 return Ok(true);
             }
-            // No file in `mtimes` has changed. If `mtimes` is the only guard, skip the command,
-            // except on a refresh. If there are other guards, they decide.
+            // No file in `mtimes` has changed. If there are other guards, they decide. Without
+            // other guards, the command runs only on a refresh.
             let alone = self.creates.is_none() && self.guard.is_none() && self.nif.is_none();
             if alone && !cx.refresh {
                 return Ok(false);
@@ -179,8 +179,8 @@ impl Exec {
         for (key, head) in printed {
             match head.text() {
                 Some(text) => cx.outbox.put(key, Value::Str(text.to_owned())),
-                // The output is too long or is not text. Send nothing, because a receiver would
-                // mistake a part of the output for all of it.
+                // The output is too long or is not text. Send nothing, because the receiving
+                // resource could not tell that the value is incomplete.
                 None => cx.outbox.withhold(key, head.why_no_text()),
             }
         }

@@ -296,8 +296,8 @@ async fn daemon_that_inherits_the_output_delays_nobody() {
 async fn daemon_that_prints_later_keeps_running() {
     let dir = tempfile::tempdir().unwrap();
     let (begun, said) = (dir.path().join("begun"), dir.path().join("said"));
-    // This test must fail if the agent closes the daemon's output pipe. A write to a closed pipe
-    // kills `/bin/echo`, and the file `said` is then never created.
+    // The subshell acts as a daemon that prints after the run has ended. If the agent has closed
+    // the output pipe by then, `/bin/echo` dies and the file `said` is never created.
     let cmd = format!(
         "(until test -e {}; do sleep 0.02; done; /bin/echo one && /bin/echo two && touch {}) &",
         begun.display(),

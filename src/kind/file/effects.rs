@@ -36,8 +36,8 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         return Err("cancelled before it started".to_owned());
     }
     let (managed, mover, cancel) = (&cx.managed, &cx.mover, &cx.cancel);
-    // If the resource manages a directory tree, bypass the cache of open directories. The cache
-    // would keep the parent directory locked during the whole run, and a tree can take long.
+    // If the resource manages a directory tree, bypass the cache of open directories. Such a run
+    // can take a long time, and the cache would keep the parent directory locked until it ends.
     let none = OpenDirectories::default();
     let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
@@ -102,8 +102,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // The next lines check the path again. They bypass the cache of directory handles, so that
-        // the cache is still empty for the retry.
+        // Check the path again to see whether it has changed. Do not cache the directory handle
+        // here, so that the retry opens the directory itself.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

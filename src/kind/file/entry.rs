@@ -216,12 +216,11 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Writes a temporary file and renames it over this entry. The entry must not be a directory at
-    /// the time of the rename. The callback `room` runs just before the rename, so it can remove a
-    /// directory that is in the way.
+    /// the time of the rename. To remove a directory that is in the way, use the callback `room`,
+    /// which runs just before the rename.
     ///
-    /// The file inherits the extended attributes of the old file, unless the parameter `new` is
-    /// true. The data is not synced to disk, because `fsync` takes several times as long as the
-    /// write.
+    /// If the parameter `new` is false, the old file's extended attributes are copied. The data is
+    /// not synced to disk, because `fsync` takes several times as long as the write.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,
@@ -344,8 +343,9 @@ fn is_ours_alone(rights: Rights) -> bool {
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
 
-/// Fails if `same` is false, which means that the file system accepted a change but did not store
-/// it. Without this check, the resource would repeat the change forever.
+/// Reports a change that the file system accepted but did not store. The parameter `same` says
+/// whether the stored value equals the wanted one. Without this check, the resource would repeat
+/// the change forever.
 fn stuck(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());
@@ -396,9 +396,8 @@ fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     };
     let data = seek(rustix::fs::SeekFrom::Data(start))?;
     if data > start {
-        // The seek skipped some bytes, which normally means a hole in the sparse file. But the seek
-        // gives the same result if the file has shrunk in the meantime. Report that case as an
-        // error.
+        // The seek skipped some bytes, which normally means a hole in the sparse file. But it also
+        // happens if the file was truncated during the copy. Check the size to detect that case.
         if file.metadata()?.len() < data {
             return Err(io::Error::other(Unsteady));
         }
@@ -437,8 +436,8 @@ fn first_mode(rights: Rights, new: bool) -> Mode {
 /// Gives a newly created file its wanted owner and mode. The parameter `first` is the mode that was
 /// passed to `open`. `chown` comes before `chmod`, because `chown` clears the set-id bits.
 fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<()> {
-    // The file may have been created with the wanted mode already. Verify that, because the umask
-    // or the directory's default ACL can remove bits.
+    // There is nothing to do if the file was created with the wanted mode. Check the actual mode,
+    // because the umask or the directory's default ACL may have removed bits.
     let asked = ids == Ids::default() && mode == Some(first.bits());
     if asked && file.metadata()?.mode() & MODE_MASK == first.bits() {
         return Ok(());
@@ -456,8 +455,9 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
-/// Corrects the mode of a new file or directory, as if the agent's umask were 022. The parameter
-/// `first` is the mode that was requested at creation. The callback `found` reads the actual mode.
+/// Computes the mode that a new file or directory would have if the agent's umask were 022. The
+/// parameter `first` is the mode that was requested at creation. The callback `found` reads the
+/// actual mode.
 ///
 /// Returns the mode to pass to `chmod`. Returns `None` if the umask is already 022, or if a default
 /// ACL determined the permissions.

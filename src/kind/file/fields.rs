@@ -92,7 +92,7 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
             message,
             help: Some("choose a shorter path".into()),
         });
-        // Return a placeholder path that causes no further messages.
+        // Return a valid placeholder path, so that later checks report no follow-up errors.
         return if path.ends_with('/') { "/long/".to_owned() } else { "/long".to_owned() };
     }
     if !path.starts_with('/') {

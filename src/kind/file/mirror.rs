@@ -73,8 +73,8 @@ impl Mirror<'_> {
         } else {
             lexically_below(self.path, job.managed.paths())
         };
-        // An export that has not arrived yet may add files here. So do not purge until this host
-        // has read the exports of all other hosts. Once they are read, this resource runs again.
+        // A file here may belong to an export that has not arrived yet. So do not purge until this
+        // host has read the exports of all other hosts. This resource then runs again.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };
@@ -116,8 +116,8 @@ impl Mirror<'_> {
         Ok(tree::describe(&steps))
     }
 
-    /// Rejects a source that overlaps the managed directory. With such a source, the copy would
-    /// grow forever, or a purge would remove the source. Also rejects an empty source with `purge`.
+    /// Rejects a source that contains the managed directory or is inside it. The copy would grow
+    /// forever, or a purge would remove the source. Also rejects an empty source with `purge`.
     fn refuse(&self) -> Result<(), Trouble> {
         let Some(source) = &self.source else { return Ok(()) };
         let shown = source.path.display();
@@ -220,8 +220,8 @@ fn bounded(base: &Path, entries: usize) -> Result<(), Trouble> {
     )))
 }
 
-/// Lists the existing entries of the managed directory. Skips the content of a subdirectory, unless
-/// the subdirectory is in the source or contains paths of other resources.
+/// Lists the existing entries of the managed directory. Descends into a subdirectory only if the
+/// source has it too, or if another resource manages a path in it.
 fn list_there(
     base: &Path,
     root: &mut Root,
@@ -245,10 +245,9 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // Find out whether the directory is a mount point, because mount points must not be
-                // removed. A different device number reveals most mounts, but a bind mount needs an
-                // extra check. Skip that check if the source has this directory too (`wanted`),
-                // since the directory then stays anyway.
+                // Mount points must not be removed, so detect them. Most have a different device
+                // number, but a bind mount needs the extra check `is_mount`. A directory that the
+                // source also has (`wanted`) is never removed, so it needs no extra check.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));

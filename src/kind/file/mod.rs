@@ -10,8 +10,9 @@
 //! - `force` replaces a directory by a file, or the reverse.
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
-//! earlier in the path is followed only if it is trusted. A trusted link belongs to root or to the
-//! agent's user, or is in a directory that one of them owns and nobody else can write to.
+//! earlier in the path is followed only if it is trusted. A link is trusted if root or the agent's
+//! user owns it. It is also trusted if one of them owns the link's directory, and nobody else can
+//! write there.
 
 mod content;
 mod effects;

@@ -157,19 +157,18 @@ pub(super) enum Observed {
     /// The object and its parent directory are both missing, and the resource is set to create
     /// missing parents.
     Orphan,
-    /// `same` is true if the content is right, or if no content is declared.
+    /// A regular file. `same` is true if it has the wanted content, or if no content is declared.
     File {
         attributes: Attributes,
         same: bool,
     },
-    /// A directory. The field `empty` says whether it has no entries. This is checked only if the
-    /// resource would remove the directory. In all other cases, the field is false.
+    /// A directory. If the resource would remove it, `empty` says whether it has no entries.
+    /// Otherwise, `empty` is always false.
     Directory {
         attributes: Attributes,
         empty: bool,
     },
-    /// `same` is true if the link has the wanted target. It is always false if the resource does
-    /// not declare a link.
+    /// A symbolic link. `same` is true if the resource declares a link with the same target.
     Link {
         attributes: Attributes,
         same: bool,
@@ -286,8 +285,8 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker's link cannot redirect the write. This needs
-        // no `force`, because no more data is lost than when a file is rewritten.
+        // The link itself is replaced, so an attacker's link cannot redirect the write. `force` is
+        // not required, because this is no more destructive than overwriting a file.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -367,8 +366,8 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
 }
 
 /// Returns the owner and the mode that must be set. The caller must set the owner first. A value
-/// that is already correct is returned as `None`. However, if the owner changes, a mode with set-id
-/// bits is always returned, because `chown` clears those bits.
+/// that is already correct is returned as `None`. There is one exception: `chown` clears set-id
+/// bits. So if the owner changes, a mode with these bits is returned even if it is correct now.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {
@@ -381,9 +380,9 @@ pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Op
     (owner, mode)
 }
 
-/// Groups `actions` into pairs, so that removing an old file goes together with creating its
-/// replacement. For example, replacing a directory by a file gives the pair (remove the directory,
-/// write the file). The caller can thus delay the removal until the new file is completely written.
+/// Pairs each removal in `actions` with the next action, which creates the replacement. For
+/// example, replacing a directory by a file gives the pair (remove the directory, write the file).
+/// The caller can thus delay the removal until the new file is completely written.
 ///
 /// An action that does not directly follow a removal gives the pair `(None, action)`.
 pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Action>, &Action)> {

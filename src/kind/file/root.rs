@@ -1,8 +1,8 @@
 //! Accesses the entries below an open directory by their relative paths.
 //!
-//! No symbolic link below the directory is followed, no matter who creates the link, or when. Each
-//! part of a path is opened relative to its parent directory. Nothing on another file system is
-//! removed.
+//! Symbolic links below the directory are never followed, even if they are created during a run.
+//! Each part of a path is opened relative to its parent directory. Nothing on another file system
+//! is removed.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
@@ -28,8 +28,8 @@ pub(in crate::kind) struct Root {
     top: OwnedFd,
     /// The device number of the directory's file system.
     pub(in crate::kind) device: u64,
-    /// The directory that was used last. Entries are sorted, so the next entry is usually in the
-    /// same directory.
+    /// Caches the handle of the most recently used directory. Entries are visited in sorted order,
+    /// so the next entry is usually in the same directory.
     last: Option<(PathBuf, OwnedFd)>,
     /// If true, an attempt to enter a mount point fails. A bind mount from the same file system
     /// also counts as a mount point.

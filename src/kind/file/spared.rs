@@ -32,9 +32,8 @@ impl Spared {
 
     /// Returns the paths that a purge must not remove, because they may belong to exports.
     ///
-    /// These paths normally come from the stored list. If no list is stored yet, the result is
-    /// every path that `steps` would remove. If `keep` is true, that result is stored for later
-    /// purges.
+    /// These paths normally come from the stored list. If there is no list yet, all paths that
+    /// `steps` would remove are protected. They are saved as the new list if `keep` is true.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {
@@ -66,8 +65,8 @@ impl Spared {
     }
 
     /// Deletes the stored list of protected files. The list protects files that may have been
-    /// collected from other hosts. Call this when all collected files are in the graph, because the
-    /// list is then no longer needed.
+    /// collected from other hosts. Call this function once the graph contains all collected files,
+    /// which makes the list unnecessary.
     pub(super) fn forget(&self) {
         if let Err(error) = std::fs::remove_file(&self.note)
             && error.kind() != ErrorKind::NotFound

@@ -43,7 +43,7 @@ pub(super) enum Thing {
         /// Whether this is a mount point.
         mount: bool,
     },
-    /// `same` is true if the file has the wanted content.
+    /// A regular file. `same` is true if it has the wanted content.
     File {
         same: bool,
     },
@@ -207,8 +207,8 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // Replacing a link or a file needs no `force`, because no more data is lost than when a
-        // file is rewritten.
+        // Replacing a link or a file does not require `force`, because it is no more destructive
+        // than overwriting a file.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }

@@ -26,8 +26,8 @@ impl Identity {
     }
 }
 
-/// Whether the user `uid` in the group `gid` may enter a directory. The tuple describes the
-/// directory.
+/// Whether the user `uid` in the group `gid` may enter a directory. The last argument holds the
+/// directory's owner, group and mode.
 fn enters(uid: u32, gid: u32, (owner, group, mode): (u32, u32, u32)) -> bool {
     let shift = match (uid == owner, gid == group) {
         (true, _) => 6,

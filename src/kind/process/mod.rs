@@ -142,8 +142,8 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// Builds the result for a process. Use this if the caller has already read the output of the
-    /// process.
+    /// Builds the result from an exit status and the last bytes of output. For callers that read
+    /// the output themselves.
     pub(crate) fn of(status: ExitStatus, tail: &Tail) -> Self {
         let (code, signal) = (status.code(), status.signal());
         Ended { code, signal, tail: tail.text(), ..Ended::default() }
@@ -259,9 +259,9 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// Dropping this field kills the process group. That must happen before the child is reaped,
-    /// because the kernel may then reuse the group ID. So this field is declared before `child`,
-    /// and is dropped first.
+    /// Dropping this field kills the process group. The field must stay above `child`, so that it
+    /// is dropped first. Once the child is reaped, the kernel may give the group ID to an unrelated
+    /// process.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.
@@ -322,8 +322,8 @@ impl Running {
             if let Err(error) = self.child.wait().await {
                 tracing::debug!("cannot wait for a process to stop: {error}");
             }
-            // The group ID is still safe to use here: the kernel does not reuse it while the group
-            // has a process.
+            // The child is reaped now, but its group ID is still safe to use. The kernel does not
+            // reuse the ID while any process is left in the group.
             while self.group.exists() {
                 sleep(GROUP_POLL).await;
             }

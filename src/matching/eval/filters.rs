@@ -1,9 +1,8 @@
 //! The filters that expressions can use after `|`.
 //!
 //! An evaluation may do only a limited amount of work, called its budget. Before a filter reads or
-//! creates data, it subtracts the cost from the budget. The result of a filter never has more
-//! levels of nested lists than its input. Each item in a result is a text, a number or an item of
-//! the input.
+//! creates data, it subtracts the cost from the budget. A filter never nests lists more deeply than
+//! they are nested in its input. Each item in a result is a text, a number or an item of the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -107,8 +106,8 @@ fn slug(text: &str) -> String {
     }
 }
 
-/// Checks a relative path and marks it as safe. Normally, a value with slashes cannot be inserted
-/// into a path template. A value with this mark is the exception.
+/// The `subpath` filter: checks a relative path and marks it as safe. A path template accepts a
+/// value with slashes only if the value has this mark.
 fn subpath<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
     let text = written(scalar(of)?);
     run.pay(text.len().saturating_mul(SLOW))?;

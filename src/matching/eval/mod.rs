@@ -5,9 +5,9 @@
 //! and the evaluation fails if the budget is used up. The budget is sized to keep any evaluation
 //! within 64 MiB and 50 ms, whatever the input.
 //!
-//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. They
-//! also cannot build a list or map from variables. Otherwise a template could repeat
-//! `set x = [x, x]` and double the value each time.
+//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. List
+//! and map literals cannot contain variables. Otherwise, a template could repeat `set x = [x, x]`
+//! and double the size of `x` each time.
 
 mod filters;
 pub(crate) mod parse;
@@ -31,8 +31,8 @@ pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.
 pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
-/// How many bytes each item of a list or map adds to the size of a result. This is approximately
-/// the memory that an item needs.
+/// The approximate memory overhead of one list or map item, in bytes. It counts towards the size
+/// limit of a result.
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the result is larger than 1 MiB";
 
@@ -290,8 +290,7 @@ impl<'v> Run<'v> {
         Ok(false)
     }
 
-    /// Creates a text by calling `make`. First subtracts the cost from the budget, using `bytes` as
-    /// the length of the text.
+    /// Charges the budget for a text of `bytes` bytes, then calls `make` to create the text.
     pub(super) fn made(&mut self, bytes: usize, make: impl FnOnce() -> String) -> Found<'v> {
         self.pay(bytes.saturating_mul(2))?;
         Ok(Val::Made(make().into()))

@@ -100,8 +100,8 @@ fn waiting_rule_applies_endless_changes_after_max() {
             taken.push(found[0].1.clone());
         }
     }
-    // `max` defaults to ten times `quiet`, so `max` is 3 s. The wait begins with the first change,
-    // at 200 ms, and ends at 3200 ms. At 200 ms per step, that is step 16.
+    // The rule waits at most 3 s, because `max` defaults to ten times `quiet`. The first change
+    // arrives at 200 ms, so the wait ends at 3200 ms. Each step takes 200 ms, so that is step 16.
     assert_eq!(taken, ["/0", "/16", "/32"]);
 }
 
@@ -499,8 +499,8 @@ fn edited_file_ends_every_wait_at_once() {
     let found = agent.at(2);
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
     assert_eq!((found.is_waiting, found.next_look), (false, None));
-    // The rule also stops waiting if the cluster-wide settings change. To change them, the test
-    // adds an entry for the host web9.
+    // The rule also stops waiting if the cluster-wide settings change. Adding the host web9 below
+    // is such a change.
     agent.hears(&[("a", "/a")]);
     assert_eq!(ids(&agent.at(3)), ["file[a]", "file[b]"], "the rule waits");
     agent.site.hosts.insert(host("web9"), HostInfo::default());

@@ -83,8 +83,8 @@ fn setuid_mode_needs_consent() {
          applied (rule r)";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
-    // If the rule sets a setuid mode as a fixed value, no `allow` entry is needed. If the rule
-    // takes the mode from a label of the export, the entry is needed.
+    // A rule may set a fixed setuid mode without an `allow` entry. A rule that copies this mode
+    // from a label of the export needs an `allow` entry.
     assert_eq!(ids(&files(vec![setid()], &["set: {mode: \"4755\"}"]).run()), ["file[a]"]);
     let labelled = export("web1", "file[a]", &[("m", "4755")], &[("path", "/etc/a")]);
     let found = files(vec![labelled], &["rule: r, set: {mode: \"{{ labels.m }}\"}"]).run();

@@ -29,7 +29,7 @@ pub const OPS_MAX: usize = 126;
 /// all overhead.
 pub const BYTES_MAX: usize = 1 << 20;
 
-/// Describes the stored record of one of this host's own exports.
+/// Describes one export record that this host has in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRecord {
     /// The version number ("generation") of the host's exports at the time when the record was
@@ -63,9 +63,9 @@ pub struct StoredExports {
     /// Large fields are stored outside their record, as a body that is split into pieces. Maps the
     /// digest of each body to the indexes of the pieces that are in the store.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// An export can have a lifetime: it stays valid for that many seconds after the host has gone
-    /// offline. The store has one expiring key for each lifetime in use. This set lists the
-    /// lifetimes, in seconds, for which that key still exists.
+    /// The export lifetimes, in seconds, that have not run out. For example, an export with a
+    /// lifetime of 60 stays valid for 60 seconds after its host goes offline. The store tracks each
+    /// lifetime with an expiring key.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -98,9 +98,9 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many exports keep their old version in the store for now. A resource with `export: true`
-    /// also runs on this host. Its new version is published only when the resource starts to run,
-    /// which is after its dependencies have succeeded.
+    /// How many exports keep their old version in the store for now. This affects resources with
+    /// `export: true`. The agent publishes their new version only after their dependencies have
+    /// succeeded.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -327,10 +327,9 @@ impl Writer<'_> {
 
     /// Whether the store already has an up-to-date record at `address`, so that no write is needed.
     ///
-    /// Each record carries a version number (generation). A record whose number is higher than
-    /// `self.generation` is not up to date: it is left over from an interrupted attempt to publish.
-    /// Unless that record is rewritten, other hosts keep waiting for the rest of the higher
-    /// version.
+    /// An interrupted attempt to publish can leave a record whose version number (generation) is
+    /// higher than `self.generation`. Such a record must be rewritten. Otherwise, other hosts keep
+    /// waiting for the remaining records of that attempt.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -376,10 +375,9 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Builds a write that signals to other hosts that a publication is in progress. The write
-    /// replaces the record at `key` with an empty record that has the new version number
-    /// (generation). This destroys the old record, so pass only a key that is about to be deleted
-    /// anyway.
+    /// Builds a write that makes other hosts wait until this host has finished publishing. It
+    /// writes an empty record with the new version number (generation) to `key`. The old record is
+    /// lost, so pass only a key that will be deleted anyway.
     fn marker(&self, key: &str) -> Op {
         let kind = match keys::parse(key) {
             Some(keys::Key::Record(address)) => address.kind,
@@ -419,10 +417,10 @@ impl StoredExports {
 }
 
 impl Writer<'_> {
-    /// Checks whether the stored record at `address` can stay until the new version of the export
-    /// is ready. If so, returns the record's checksum and the digest of its [`Body`], if any.
-    /// Returns `None` if the record is missing, unreadable or expired. Also returns `None` if the
-    /// record is in plain text but the export must now be encrypted.
+    /// Checks whether the old record at `address` can stay in the store while the export's new
+    /// version is not ready. If so, returns the record's checksum and the digest of its [`Body`],
+    /// if any. Returns `None` if the record is missing, unreadable or expired. Also returns `None`
+    /// if the record is in plain text but the export must now be encrypted.
     pub(crate) fn stays(
         &self,
         address: &Address,
@@ -502,8 +500,8 @@ fn texts(value: &Value) -> usize {
 /// Other hosts must not apply the change while it is half finished. Each written record carries the
 /// new version number (generation) of the exports. A host that sees the new number waits until the
 /// change is complete. A deletion carries no number and would not make other hosts wait. So the
-/// first transaction must write a record. If the change has only deletions, this function adds such
-/// a write.
+/// first transaction must write a record. If the change has only deletions, this function adds the
+/// write of an empty record.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -22,9 +22,9 @@ use crate::spec::{Fields, HostSelector, Value};
 
 /// The lowest version of the record format. Publisher records and presence records always use it.
 ///
-/// An export record gets a higher version if it needs a newer feature, such as a list of
-/// recipients. An agent that lacks the feature then skips the record. Without the higher version,
-/// that agent would apply the export and ignore the list.
+/// An export record that uses a newer feature gets a higher version, so that older agents skip it.
+/// For example, an agent that does not support recipient lists would otherwise apply an export that
+/// is meant for other hosts.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
@@ -161,8 +161,8 @@ pub fn encode(kind: &str, record: &Record) -> Vec<u8> {
     written(kind, record, None)
 }
 
-/// Like [`encode`], but leaves the fields out of the record. The record holds a reference to them
-/// instead. Returns the encoded record, that reference, and the encoded fields.
+/// Like [`encode`], but encodes the fields separately from the record. Returns the encoded record,
+/// the [`Body`] with which the record refers to the fields, and the encoded fields.
 pub fn encode_apart(kind: &str, record: &Record) -> (Vec<u8>, Body, Vec<u8>) {
     let bytes = json(&wire_fields(&record.fields));
     let body = Body { digest: sha256(&bytes), size: bytes.len() };
@@ -287,8 +287,8 @@ impl StoredFields {
         }
     }
 
-    /// Checks the stored fields against `declared`, the digest that their record states. Returns
-    /// the export's content if the digest matches.
+    /// Verifies the stored fields against the digest from their record, given in the parameter
+    /// `declared`. Returns the export's content if the digest matches.
     fn check(self, declared: &str, about: About<'_>) -> Result<(Content, Option<Body>), Content> {
         let (found, content, body) = match self {
             StoredFields::Inline(fields) => {
@@ -487,8 +487,8 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
 /// The field name under which the ciphertext of all sealed fields is stored. The name cannot
 /// collide with a real field of any resource kind.
 pub const SEALED: &str = "(sealed)";
-/// The maximum number of hosts that can decrypt one export. Each of these hosts must be in the
-/// export's list of recipients (`to`), and that list has the same limit.
+/// The maximum number of hosts that can decrypt one export. The same limit applies to the export's
+/// recipient list (`to`), which must name each of these hosts.
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
