@@ -58,8 +58,9 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// False if an export is left out of the graph because of a problem, such as a conflict. This
-    /// host may have applied that export earlier, so the agent must not purge its files.
+    /// Whether the graph is complete. It is incomplete if a problem, such as a conflict, keeps an
+    /// export out of it. The agent must then not purge unmanaged files, because they may belong to
+    /// that export.
     pub(crate) is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file
@@ -69,9 +70,9 @@ pub(crate) struct Plan {
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// The resources that this host has collected and must remove if their exports are withdrawn.
-    /// The agent saves this list on disk, in case an export is withdrawn while the agent is
-    /// stopped.
+    /// The collected resources that must be removed when their exports are withdrawn. The agent
+    /// saves this list on disk. After a restart, it can thus remove resources whose exports were
+    /// withdrawn in the meantime.
     pub(crate) pending_removals: Vec<Collected>,
 }
 
@@ -89,8 +90,8 @@ pub(crate) struct Planner {
     collected: Vec<Collected>,
     /// The resources that were removed since the last call to [`Planner::step`].
     removed: Vec<ResourceId>,
-    /// The collect rules that may exceed their `max_drop` limit in the next call to
-    /// [`Planner::step`]. [`Planner::accept`] adds rules to this list.
+    /// The collect rules that were passed to [`Planner::accept`]. The next call to
+    /// [`Planner::step`] ignores their `max_drop` limit.
     accepted: Vec<Arc<str>>,
     /// Whether some exports have not been read from the store yet. [`Planner::step`] updates this
     /// field and the three below, even if compiling the graph fails.
@@ -153,8 +154,8 @@ impl Planner {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
-            // Check for duplicate resources first. The collect rules change their state, such as
-            // timers, when they are evaluated. A rejected program must not cause such a change.
+            // Reject duplicate resources before evaluating the collect rules. Evaluation changes
+            // state such as timers, and an invalid program must not change any state.
             declared_twice(&program.on_host(me))?;
         }
         let removed = std::mem::take(&mut self.removed);
@@ -217,9 +218,9 @@ impl Planner {
     }
 
     /// Replaces local resources in the current graph by their edited versions. Returns `None` if
-    /// the edit may affect other resources; the caller must then use [`Planner::step`]. Call this
-    /// only if the graph file has no collect rules, because the results of such rules depend on the
-    /// local resources.
+    /// the edit may affect other resources; the caller must then use [`Planner::step`]. Do not call
+    /// this if the graph file has collect rules: editing a local resource can change what they
+    /// collect.
     pub(crate) fn amend(
         &mut self,
         resources: &[ResourceSpec],
@@ -246,8 +247,8 @@ impl Planner {
         self.made_of = None;
     }
 
-    /// Whether the last plan was made from the same `Arc` as `program`, and from host data equal to
-    /// `me`.
+    /// Whether the last plan was computed from `program` and `me`. `program` is compared by
+    /// pointer, and `me` by value.
     pub(crate) fn is_of(&self, program: &Arc<Program>, me: &ThisHost) -> bool {
         let same = |of: &MadeOf| std::ptr::eq(of.program.as_ptr(), Arc::as_ptr(program));
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
@@ -265,7 +266,7 @@ impl Planner {
         }
     }
 
-    /// Confirms that the exports which disappeared from a collect rule are really meant to be gone.
+    /// Overrides the `max_drop` limit of a collect rule once.
     ///
     /// If more exports disappear at once than the rule's `max_drop` allows, the rule keeps its last
     /// set of exports. After this call, the next plan uses the current exports again. Returns
@@ -354,8 +355,8 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. Only duplicates that involve the key
-/// `hosts` can get this far, because the parser reports all others.
+/// Reports resources that are declared twice on this host. The parser has already rejected
+/// duplicates without a `hosts` key, so only declarations with `hosts` can cause this error.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {
         return Ok(());
@@ -374,8 +375,8 @@ fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if found.is_empty() { Ok(()) } else { Err(found) }
 }
 
-/// Whether a rule has `before`, `after` or `notify`. The edges from such a rule can change whenever
-/// the exports change.
+/// Whether a rule has `before`, `after` or `notify`. Such a rule adds edges to the graph, and these
+/// edges can change whenever the exports change.
 fn asks_for_order(rule: &CollectRule) -> bool {
     match rule {
         CollectRule::Legacy { .. } => false,

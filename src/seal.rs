@@ -1,12 +1,11 @@
 //! Encrypts ("seals") data so that only selected hosts can decrypt it.
 //!
-//! The data is encrypted once with ChaCha20-Poly1305, using a symmetric key that serves only this
-//! data (the content key). The content key is then encrypted for each host with HPKE (RFC 9180:
-//! X25519, HKDF-SHA256, ChaCha20-Poly1305). Values that would normally be random, such as the
-//! content key, are derived from the sender's private key, the data and the recipients. Sealing the
-//! same data again therefore gives the same bytes. From the identical bytes, an observer learns
-//! only that the data is unchanged. Because sealing uses no random number generator, a bad
-//! generator cannot weaken it.
+//! The data is encrypted once with ChaCha20-Poly1305. The symmetric key for this step, the content
+//! key, is never used for other data. The content key is then encrypted for each host with HPKE
+//! (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). Sealing is deterministic: the content key
+//! and all other secrets are derived from the sender's private key, the data and the recipients.
+//! Sealing the same data again therefore gives the same bytes. This reveals only that the data is
+//! unchanged. Because sealing uses no random number generator, a bad generator cannot weaken it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,14 +48,14 @@ pub struct PrivateKey {
 /// Sealed data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedData {
-    /// For each host, an encrypted copy of the key that decrypts `bytes`.
+    /// The symmetric key that decrypts `bytes`. It is encrypted separately for each recipient host.
     pub keys: BTreeMap<String, Vec<u8>>,
     /// The encrypted data.
     pub bytes: Vec<u8>,
 }
 
 impl PublicKey {
-    /// Parses the displayed form of a key.
+    /// Parses a public key in the format that `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
         parse_hex(text.strip_prefix(PUBLIC_PREFIX)?).map(PublicKey)
     }

@@ -182,8 +182,8 @@ async fn wiped_seed_creates_a_separate_cluster() {
     healthy(&[&second, &third], 2).await;
     assert_eq!(uuid(&second), old);
     assert_eq!(get(&first.store, "/quorate/1/kv/b").await, None);
-    // A restarted member returns to its own cluster, although its seed now belongs to the new
-    // cluster.
+    // Restart the second host with the first host as its seed. It must return to the old cluster,
+    // although the seed now belongs to the new cluster.
     stop(second, StopMode::Stay).await;
     let second = begin(&sites[1], &[&sites[0]]).await;
     healthy(&[&second, &third], 2).await;
@@ -290,8 +290,8 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         println!("no etcd {:?} after the agent was killed", killed.elapsed());
-        // The lease of the killed agent still exists. An agent with the same state directory takes
-        // the lease over at once.
+        // The killed agent's lease on its host name has not expired yet. The new agent has the same
+        // state directory, so it may take over that lease immediately.
         let second = begin(&sites[1], &[&sites[0]]).await;
         until(&second, "voter", |s| s.role == Role::Voter).await;
         healthy(&[&first, &second, &third], 3).await;
@@ -370,8 +370,8 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     let took = full.elapsed();
     println!("full after {puts} writes, writable again after {took:?}");
     assert!(took < Duration::from_secs(5), "{took:?}");
-    // Each host name is held by a lease. Wait long enough for an unrefreshed lease to expire. The
-    // names survive only if the agents still refresh their leases.
+    // Check that the agents still refresh the leases that reserve their host names. Without a
+    // refresh, these leases would expire during this sleep.
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));

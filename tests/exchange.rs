@@ -1,5 +1,5 @@
-//! Tests exports between hosts over a real etcd. The tests cover what a collecting host receives
-//! and reads, the loss of the store, and real agents that exchange files.
+//! Tests exports between hosts over a real etcd. The tests count the reads and watch events of a
+//! collecting host, simulate the loss of the store, and exchange files between real agents.
 //!
 //! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
 //! directory, and fail if it is missing.
@@ -365,9 +365,9 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     .await;
     assert_eq!(store.ranges.load(Ordering::SeqCst), 0, "nothing is read as a whole");
     let read = store.changed.load(Ordering::SeqCst);
-    // Allow two extra reads. The collecting host may have written its presence record and its
-    // public key just as the connection broke. These two keys then count as changed, and are read
-    // too.
+    // Allow two extra reads. The collecting host may have written two keys of its own just before
+    // the connection broke: its presence record and its public key. It then reads them back as
+    // missed changes.
     assert!((2..=4).contains(&read), "{read} values for one record and its publisher key");
 }
 

@@ -145,8 +145,8 @@ fn value_in_a_path_is_a_single_part_of_it() {
         assert!(path(&format!("/srv/{{{{ '{wrong}'|subpath }}}}")).is_err(), "{wrong:?}");
         assert!(path(&format!("/srv/{{{{ '{wrong}' }}}}")).is_err(), "{wrong:?}");
     }
-    // `subpath` accepts `a/..b`, but `trim` then turns it into `a/..`. So the path must be checked
-    // again after `trim`.
+    // The filter `subpath` accepts the path `a/..b`. The filter `trim` then turns it into the
+    // unsafe path `a/..`, so the path must be checked again.
     assert!(path("/srv/{{ 'a/..b'|subpath|trim('b') }}").is_err());
     assert_eq!(literal_prefix("/srv/{{ host }}/a"), Some("/srv/"));
     assert_eq!(literal_prefix("/{{ host }}"), None);

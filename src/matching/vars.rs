@@ -1,5 +1,5 @@
 //! The values that expressions and templates can use. They describe exports and this host. The
-//! values are borrowed, and are never themselves evaluated as templates.
+//! values are borrowed. Template syntax inside a value is treated as plain text.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -3,15 +3,15 @@
 
 use std::ops::Range;
 
-/// The limit on the total number of bends in the lines that are drawn for edges. If more are
-/// needed, all edges are straight.
+/// The maximum number of bends in all edges together. If a picture needs more bends, its edges are
+/// drawn as straight lines.
 ///
 /// The picture shows resources as boxes in columns. To pass between the boxes, an edge bends in
 /// each column that it crosses. A huge graph could thus need millions of bends.
 const BENDS_MAX: usize = 20_000;
 
-/// The number of sweeps over all columns, forwards and backwards. Each sweep sorts the boxes of a
-/// column by the positions of their neighbours. More sweeps hardly improve the picture.
+/// How many times the layout passes over the columns to reorder their boxes. Each pass sorts the
+/// boxes by the positions of their neighbours in the graph. More passes hardly improve the picture.
 const SWEEPS: usize = 6;
 
 /// The vertical positions of resources and edges, in points.
@@ -26,7 +26,8 @@ pub(super) struct Layout {
     pub(super) height: f64,
 }
 
-/// One item in a column: the box of a resource, or the gap for an edge that crosses the column.
+/// One item in a column of the picture. It is either the box of a resource or a gap through which
+/// an edge passes.
 struct Spot {
     /// The vertical space that the spot needs.
     height: f64,

@@ -64,8 +64,8 @@ pub enum Standing {
     Collected,
     /// The resource is exported to other hosts, but this host does not apply it.
     Hidden,
-    /// An edge in the graph file names the resource, but this host does not have it. The host may
-    /// still collect it from another host.
+    /// The resource is missing on this host, although an edge in the graph file refers to it. The
+    /// host may collect the resource later.
     Awaited,
 }
 
@@ -113,8 +113,8 @@ pub fn of(
         let link = Link { automatic, notify: edge.notify, ..link(from, to, edge.name.clone()) };
         edges.insert((from.clone(), to.clone()), link);
     }
-    // The graph omits edges to missing resources. Show these edges anyway, because users want to
-    // see which resources are missing.
+    // `graph` has no edges to resources that are missing on this host. Take those edges from
+    // `program`, so that users can see which resources are missing.
     for spec in &program.edges {
         for end in [&spec.from, &spec.to] {
             nodes.entry(end.clone()).or_insert_with(|| node(end, Standing::Awaited));

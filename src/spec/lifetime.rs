@@ -41,7 +41,7 @@ impl Lifetime {
     /// The longest lifetime in seconds. It equals thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;
 
-    /// Parses the displayed form: `session`, `permanent`, or a duration such as `10m`.
+    /// Parses a lifetime: `session`, `permanent`, or a duration such as `10m`.
     pub fn parse(text: &str) -> Option<Self> {
         let found = match text {
             "session" => Lifetime::Session,

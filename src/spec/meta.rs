@@ -1,6 +1,7 @@
 //! Meta parameters: how the engine treats a resource, whatever its kind.
 //!
-//! A rate is stored as the `Duration` between two events, because a float would not implement `Eq`.
+//! Rate limits are stored as the `Duration` between two events. Events per second would need a
+//! float, and floats do not implement `Eq`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -95,8 +96,8 @@ pub enum Retry {
     Forever,
 }
 
-/// A rate limit for the runs that are triggered by events. It works as a token bucket that holds
-/// `burst` tokens and gains one token per interval `every`.
+/// A rate limit for the runs that are triggered by events. It is a token bucket: `burst` is its
+/// capacity, and `every` is the time to gain one token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The average time between two events. Never zero.
@@ -123,8 +124,8 @@ impl Limit {
     }
 }
 
-/// A lock that limits how many resources can run at once. The limit (`count`) is part of the lock's
-/// name, so `a` and `a:1` are different locks.
+/// A lock that limits how many resources can run at once. Locks are compared by their full text,
+/// `NAME` or `NAME:COUNT`. For example, `a` and `a:1` are different locks.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Semaphore {
     name: Arc<str>,

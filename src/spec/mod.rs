@@ -18,7 +18,8 @@ pub use fields::Fields;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};
 
-/// The value of one field. Scalars are already converted to the type in the kind's field table.
+/// The value of one field. The value already has the type that the resource kind declares for this
+/// field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
     /// A boolean.

@@ -146,9 +146,9 @@ pub enum Where {
     Name(Matcher),
     /// The name of the exporting host matches.
     Host(Matcher),
-    /// The export's label with this key passes the [`LabelTest`].
+    /// Tests one label of the export. The string is the label's key.
     Label(String, LabelTest),
-    /// The exporting host's label with this key passes the [`LabelTest`]. Operators assign these
+    /// Tests one label of the exporting host. The string is the label's key. Operators assign host
     /// labels.
     HostLabel(String, LabelTest),
     /// A field of the export matches.
@@ -257,8 +257,8 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// No host wins. If this host already applies one version of the resource, it keeps that
-    /// version while any host still exports it.
+    /// No host wins. A collecting host that already applies one version of the resource keeps that
+    /// version, as long as some host still exports it.
     Hold,
     /// The most recently published export wins.
     Newest,
@@ -273,8 +273,8 @@ pub enum Gone {
     Forget,
     /// The resource is still managed, with its last values.
     Freeze,
-    /// The agent reverts the resource's effect, for example by deleting the file. It does so only
-    /// once.
+    /// The agent undoes the resource once, for example by deleting the file, and then stops
+    /// managing it.
     Remove,
 }
 
@@ -290,8 +290,7 @@ pub struct Wait {
 impl Wait {
     /// The longest time that a rule may wait: one hour.
     pub const MAX: Duration = Duration::from_secs(3_600);
-    /// The factor for computing the default of [`Wait::max`]. The default is [`Wait::quiet`]
-    /// multiplied by this factor, but at most [`Wait::MAX`].
+    /// By default, [`Wait::max`] is this factor times [`Wait::quiet`], capped at [`Wait::MAX`].
     pub const TIMES: u32 = 10;
 }
 
@@ -304,8 +303,8 @@ pub struct Expect {
     pub max: Option<usize>,
     /// The largest share of the exports that may disappear at once, in percent.
     pub max_drop: Option<u8>,
-    /// How many seconds the rule keeps its previous exports after more than `max_drop` percent of
-    /// them have disappeared.
+    /// When `max_drop` is exceeded, the rule keeps its previous set of exports for this many
+    /// seconds.
     pub hold: Option<u64>,
 }
 
@@ -366,8 +365,9 @@ static READY: LazyLock<Arc<Terms>> =
     LazyLock::new(|| Arc::new(Terms { when_ready: true, ..Terms::default() }));
 
 impl Terms {
-    /// The settings for exporting a resource whose name starts with `@@`. Such a resource does not
-    /// run on this host. All callers share one copy of the settings.
+    /// The export settings for a resource whose name starts with `@@`. Such a resource is only
+    /// exported, and is not applied on the exporting host. All callers share one copy of the
+    /// settings.
     pub fn usual() -> Arc<Terms> {
         Arc::clone(&USUAL)
     }

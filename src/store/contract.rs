@@ -135,7 +135,7 @@ impl Contract<'_> {
         }
     }
 
-    /// Reads `count` changes. Revisions may arrive in one batch or in several.
+    /// Reads `count` changes. They may arrive in one batch or in several.
     async fn changes(
         &self,
         watched: &mut WatchReceiver,

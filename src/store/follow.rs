@@ -51,9 +51,8 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// What the receiver of the events knows so far: the existing keys and the latest revision. After
-/// an interruption, the follower compares this state with the store, and sends only the missed
-/// changes.
+/// The keys and the latest revision that were already sent to the reader. After an interruption,
+/// they are compared with the store to find the changes that the reader missed.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
@@ -89,9 +88,9 @@ impl Follower<'_> {
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
-                // The watch fell behind, so all keys must be listed again. The store works, so
-                // send no `Lost` event. But still pause below: if the watch kept falling behind,
-                // this loop would list all keys nonstop.
+                // The revisions that the watch needs were compacted, so all keys must be listed
+                // again. This is not an outage, so send no `Lost` event. The pause below still
+                // applies, so that repeated compactions cannot cause a busy loop.
                 StopReason::Store(StoreError::Compacted) => Ok(()),
                 StopReason::Store(error) => self.events.send(FollowEvent::Lost(error)).await,
             };
@@ -164,7 +163,8 @@ impl Follower<'_> {
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
             // `there` (the keys) and `changed` (the values) may come from different revisions.
-            // Continue from the older one, so that the watch reports all changes in between.
+            // Resume the watch after the older revision, so that no change between the two reads is
+            // lost.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }

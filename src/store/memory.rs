@@ -19,8 +19,8 @@ use super::{
 /// reader that falls behind by more than this limit has to read all entries again.
 pub const HISTORY: usize = 8192;
 
-/// The usual maximum number of changes in one [`Batch`]. The limit keeps the queues of slow readers
-/// small. A batch can exceed the limit, because a revision is never split between batches.
+/// A soft limit on the number of changes in one [`Batch`]. The limit keeps the queues of slow
+/// readers small. A batch can exceed the limit, because a revision is never split between batches.
 const BATCH_CHANGES: usize = 256;
 
 /// An in-memory store. Clones share the same data.
@@ -146,8 +146,8 @@ async fn send_changes(
 ) {
     let mut next = from;
     loop {
-        // Mark the revision as seen before reading, so that a change during the read wakes this
-        // task again.
+        // Clear the pending notification before reading the changes. A write that happens during
+        // the read then wakes this task again.
         news.borrow_and_update();
         let Some(found) = shared.upgrade().map(|shared| shared.lock().changes_since(&prefix, next))
         else {

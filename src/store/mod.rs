@@ -75,8 +75,8 @@ pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 
 /// A condition of a transaction.
 ///
-/// Comparing values is deliberately not offered, because etcd's result is misleading for a missing
-/// key. Every such comparison is false, even "not equal" (etcd-io/etcd#10566).
+/// There is deliberately no condition on a key's value. If the key is missing, etcd treats every
+/// comparison of its value as false, even "not equal" (etcd-io/etcd#10566).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
     /// The key does not exist.
@@ -120,7 +120,7 @@ pub struct Committed {
     pub applied: bool,
     /// Whether the transaction was sent more than once, because an attempt got no usable answer. If
     /// so, `applied: false` does not prove that nothing was written. The first attempt may have
-    /// succeeded, and its own writes then made the conditions fail for the second.
+    /// succeeded. Its writes can then make the conditions fail in the second attempt.
     pub repeated: bool,
     /// The revision of the store after the transaction.
     pub revision: i64,

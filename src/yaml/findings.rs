@@ -48,8 +48,8 @@ impl Findings {
         self.errors
     }
 
-    /// Adds `diagnostic` with the help text of `hint`. After [`HINTS_MAX`] calls, the hint is
-    /// omitted.
+    /// Adds `diagnostic`, and calls `hint` to compute its help text. Only the first [`HINTS_MAX`]
+    /// calls of this function compute a hint.
     pub(super) fn add_with_hint(
         &mut self,
         diagnostic: Diagnostic,

@@ -12,8 +12,8 @@ use crate::kind::FieldType;
 use crate::spec::Value;
 use crate::yaml::findings::Findings;
 
-/// The value of the field `name`. `None` if the value is null, which selects the default. Also
-/// `None` after a mistake was reported.
+/// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
+/// its default. For an invalid value, reports an error and also returns `None`.
 pub(super) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return None;
@@ -213,8 +213,8 @@ fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     (sink.mark() == before).then_some(Value::Map(values))
 }
 
-/// Reads a text inside a list or map. Null is an error here. Elsewhere, null means "use the
-/// default", but an item of a list or map has no default.
+/// Reads a text inside a list or map. Null is an error: it means "use the default", and only fields
+/// have defaults.
 fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return refuse(name, "a string", node, Some("for an empty string, write ''"), sink);

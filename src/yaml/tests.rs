@@ -9,7 +9,8 @@ use crate::diag::render;
 use crate::graph::compile;
 use crate::spec::{CollectRule, Export, Value};
 
-/// Returns a graph file for the host `letter`, which exports one file and collects all files.
+/// Returns a graph that exports one file and collects all files. `letter` identifies the host, and
+/// appears in the name and path of the exported file.
 fn example(letter: char) -> String {
     let big = letter.to_ascii_uppercase();
     let lines = [

@@ -203,8 +203,8 @@ fn host_that_is_away_keeps_its_place_until_its_time_ends() {
         let host = of(report, &name);
         host["agent"].is_null() && host["why"].to_string().contains(why)
     };
-    // Wait until the lease on the host's name expires. Without `cluster away`, the host would then
-    // be replaced.
+    // The killed agent holds an etcd lease that reserves its host name. Wait until this lease
+    // expires. Without `cluster away`, the cluster would then replace the host.
     hosts[0].until("its claim is gone", is_away);
     std::thread::sleep(Duration::from_secs(5));
     let report = hosts[0].cluster(&["status", "--json"]).json();

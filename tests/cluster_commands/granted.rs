@@ -400,8 +400,8 @@ fn many() -> String {
 "
 }
 
-/// What `collect explain` must report for export `n`: its state, and the start and the end of the
-/// result text.
+/// The expected output of `collect explain` for export `n`. Returns the export's state, and a
+/// prefix and a suffix of the result text.
 fn expected(n: usize) -> (&'static str, String, &'static str) {
     let id = format!("file[e{n:03}]");
     match (ROLES[n % 4], n.is_multiple_of(5)) {
@@ -423,8 +423,8 @@ fn collect_explain_matches_agent_for_200_exports() {
         let explained = host.ask(&["collect", "explain", "--json"]).json();
         let status = host.ask(&["status", "--json"]).json();
         let all = explained["exports"].as_array().cloned().unwrap_or_default();
-        // `collect explain` reads the store directly, and can be ahead of the agent. Wait until the
-        // agent has collected the same exports.
+        // `collect explain` reads the store directly, so it may list exports that the agent has not
+        // collected yet. Wait until the agent has caught up.
         let claimed = all.iter().filter(|one| one["state"] == "claimed").count();
         let settled = status["converged"] == true && status["collected"] == claimed;
         if all.len() == 200 && settled {

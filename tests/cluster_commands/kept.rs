@@ -79,8 +79,8 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
-    // The recovery may lose the newest write, because etcd saves its commit index only together
-    // with the next log entry. Add a dummy write, so that `a` is not the newest.
+    // Add a dummy write after `a`, because a recovery may lose the newest write. etcd records on
+    // disk that a write is committed only when it saves the next write.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
@@ -252,12 +252,12 @@ fn host_restored_on_a_new_machine_publishes_at_once() {
     publishes(&new, "from-the-new-host");
 }
 
-/// A host generates the file `list` from all exports, with a `gather` rule. The test saves a
+/// A host has a `gather` rule that combines all exports into the file `list`. The test saves a
 /// snapshot, kills that host, and restores the snapshot on a new host. Both hosts use the same path
 /// for `list`, so the new host finds the old file.
 ///
 /// The new host collects nothing from the restored store until the user runs
-/// `collect accept --store`. While it waits, it must not overwrite `list` with an empty file.
+/// `collect accept --store`. Until then, the host must not overwrite `list` with an empty file.
 #[test]
 fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let folder = tempfile::tempdir().unwrap();
@@ -281,9 +281,8 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
     assert_eq!(said.code, 0, "{}", said.all());
     status(&new, "1 exported");
-    // A newly started agent waits 5 s before it writes the file of a `gather` rule. Check that
-    // `list` is still intact after that time. If all is well, nothing happens that the test could
-    // wait for, so the test has to sleep.
+    // A newly started agent waits 5 s before it writes the file of a `gather` rule. Sleep longer
+    // than that, and then check that the file `list` was not overwritten.
     std::thread::sleep(Duration::from_secs(7));
     let waiting = status(&new, "quorate collect accept --store");
     assert_eq!(listed(), "a", "{waiting}");

@@ -71,8 +71,9 @@ fn cluster_with_own_authority_recovers() {
     assert!(asks.out.starts_with("etcd authentication enabled"), "{}", asks.all());
 }
 
-/// The cluster uses certificate files from an external CA. The agent gets their paths from its
-/// command line. So `cluster recover` does not know the paths while the agent is stopped.
+/// The cluster uses certificate files from an external CA. Their paths are passed only on the
+/// agent's command line. `cluster recover` must also work while the agent is stopped, when it
+/// cannot learn these paths.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
@@ -165,9 +166,9 @@ fn recovery_from_a_learner_uses_the_new_peer_url() {
 }
 
 /// After a restore, the command says how the other hosts can join again. Normally it suggests
-/// `cluster rejoin`, which keeps a host's certificate. But if the snapshot is restored on a new
-/// cluster, that cluster has its own CA and would reject the old certificates. In that case, the
-/// command must suggest `state reset` instead.
+/// `cluster rejoin`, which keeps a host's certificate. A new cluster has its own CA and would
+/// reject that certificate. So after a restore on a new cluster, the command must suggest
+/// `state reset`.
 #[test]
 fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
     let started = |name: &str| {
@@ -242,8 +243,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // The test needs a host that once received the CA's key, but is no longer a voter. h3 is a
-    // voter, so it has received the key. Let h4 replace h3 as a voter.
+    // Replace the voter h3 with h4. The test needs a former voter, because such a host has had
+    // access to the CA's key.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

@@ -36,8 +36,7 @@ fn at_rest(site: &Site, n: usize) -> Agent {
     });
     let mut before = None;
     wait_for(60, "the agent becomes idle", || {
-        // The agent counts as idle once it has slept for 100 ms without waking. An agent that wakes
-        // less often than every 100 ms causes no real load.
+        // The agent counts as idle once it has not woken up for 100 ms.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
         (std::mem::replace(&mut before, now) == now).then_some(())
@@ -74,9 +73,9 @@ fn idle_agent_with_1000_files_stays_asleep() {
     let targets = handles.filter_map(|handle| std::fs::read_link(handle.ok()?.path()).ok());
     let instances = targets.filter(|to| to == Path::new("anon_inode:inotify")).count();
     assert_eq!(instances, 1);
-    // Other tests create files in the parent directories, which the agent also watches. Those files
-    // wake the agent, so retry until there is a quiet period. An agent that polls would never be
-    // quiet.
+    // The agent also watches the parent directories, so it wakes up when other tests create files
+    // there. Retry until one measurement has few wake-ups. An agent that polls would fail every
+    // measurement.
     wait_for(LONG, "three seconds with at most 10 wake-ups", || {
         let before = switches(agent.pid());
         std::thread::sleep(Duration::from_secs(3));
@@ -115,7 +114,8 @@ fn traced(site: &Site, options: &[&str], trace: &str, flags: &[&str]) -> Output 
     strace.output().expect("strace runs")
 }
 
-/// The counted calls of a first run with `n` files, and of a second run that changes nothing.
+/// Counts the system calls of two agent runs. The first run creates `n` files, and the second
+/// changes nothing.
 fn calls(n: usize) -> [u64; 2] {
     let site = Site::apart();
     std::fs::create_dir(site.path("target")).expect("a folder");

@@ -279,9 +279,9 @@ impl Cluster {
         runtime.block_on(async { use_it(EtcdStore::new(Endpoints::new(urls, None, true))).await })
     }
 
-    /// Returns two lists of deploy numbers. The store keeps the record of a deploy and its data
-    /// under separate keys. The first list has the deploys whose record exists, and the second has
-    /// those whose data exists.
+    /// Returns the numbers of the deploys in the store, as two lists. Each deploy is stored as a
+    /// metadata record and, under separate keys, its data. The first list comes from the record
+    /// keys, and the second from the data keys.
     pub(crate) fn stored(&self) -> [Vec<u64>; 2] {
         self.with_store(|store| async move {
             let records = store.keys(&deploy::prefix()).await.expect("etcd answers").entries;

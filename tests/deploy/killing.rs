@@ -13,8 +13,8 @@ use crate::support::etcd::etcd;
 use crate::support::host::WITH_FAULTS;
 use crate::support::{Agent, LONG, wait_with};
 
-/// When a deploy command was killed, the next deploy must finish within this time. The killed
-/// command's lease takes 30 s to expire, and the limit adds 2 s.
+/// The time limit for the next deploy after `quorate deploy` was killed. It allows 30 s for the
+/// killed command's etcd lease to expire, plus 2 s.
 const NEXT: Duration = Duration::from_secs(30 + 2);
 
 #[test]

@@ -81,9 +81,9 @@ async fn renewal_rejects_names_of_other_live_hosts() {
     assert!(said.contains("`h1` is already used by h1"), "{said}");
     let said = ask(&["h2", "127.0.0.1", "localhost"]).await;
     assert!(said.contains("BEGIN CERTIFICATE"), "agents of one machine share addresses: {said}");
-    // A certificate normally cannot contain a DNS name that another host uses. But hosts behind NAT
-    // share one DNS name. A join token can therefore list exceptions (`--shared`), which the new
-    // host's certificate may contain.
+    // A host normally gets no certificate for a DNS name that another host uses. Hosts behind NAT
+    // need an exception, because they share one DNS name. A join token grants this exception for
+    // the names given with `--shared`.
     let ask_with = async |shared: &[&str]| {
         let shared = shared.iter().map(|name| (*name).to_owned()).collect();
         let wanted = Request::SharedToken { seconds: 60, uses: 1, shared };

@@ -25,11 +25,12 @@ enum Deed {
     ExportAsOther,
     /// A write to the key of a `kv` resource.
     Write,
-    /// Deciding whether a host may be a voter, by setting its labels or by decommissioning it.
+    /// A write that affects which hosts can be voters: setting a host's labels, or decommissioning
+    /// a host.
     DecideWhoVotes,
     ChangeMembers,
-    /// Gaining the power to issue certificates, by writing the record that assigns an etcd member
-    /// to a host. The host in that record is allowed to fetch the CA key.
+    /// A write to the record that says which host runs an etcd member. The host named in this
+    /// record may fetch the CA key, and can then issue certificates.
     IssueCertificates,
 }
 
@@ -59,9 +60,8 @@ impl Deed {
     }
 }
 
-/// Whether the etcd of `server` allows the request. To test a membership change, this function uses
-/// a member ID that does not exist. The answer "member not found" therefore means that the request
-/// was allowed.
+/// Whether the etcd of `server` allows the request. The error "member not found" counts as allowed,
+/// because the test's membership change deliberately names a member that does not exist.
 async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
     let mut words = vec![format!("--endpoints={}", server.client_url())];
     let files = match who {
@@ -143,9 +143,9 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 
 /// Whether the host `name` can get the CA key by pretending to run an etcd member.
 ///
-/// The store has a record for each member, which says which host runs it. This function changes the
-/// record of the member `one`, so that the record points to the host `name`. It then requests the
-/// key with that host's credentials.
+/// The store records which host runs each member. This function forges the record of `one`'s
+/// member, so that it names the host `name`. It then requests the CA key with that host's
+/// credentials.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

@@ -89,8 +89,8 @@ async fn three_agents_join_by_tokens_within_5_seconds() {
         let trust = vec![format!("--cacert={}", file("authority.crt"))];
         assert!(!etcdctl(&ask("http", &[])).await.0, "plain on {port}");
         assert!(!etcdctl(&ask("https", &trust)).await.0, "without a certificate on {port}");
-        // The request below presents a certificate and must succeed, so send it only to the client
-        // port. With TLS, the peer port speaks only etcd's peer protocol.
+        // Try a valid certificate only on the client port. With TLS, the peer port does not serve
+        // client requests at all.
         if port != sites[1].client {
             continue;
         }

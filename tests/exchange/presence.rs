@@ -27,8 +27,8 @@ pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: her
     content: \"{% for e in exports %}{{ e.name }}\\n{% endfor %}\"\n- rule: files\n  kind: \
     file\n  into: DIR/here/\n";
 
-/// One etcd and a collecting agent, `lb1`. The field `seen` is a separate store client. It receives
-/// the same events as `lb1`, and counts them for the test.
+/// One etcd and a collecting agent, `lb1`. The field `seen` is the test's own store client. It
+/// watches the same keys as `lb1`, so that the test can count the watch events.
 pub(super) struct Site {
     pub(super) etcd: Etcd,
     pub(super) folder: tempfile::TempDir,
@@ -104,8 +104,8 @@ impl Site {
     }
 
     /// Waits until all three hosts have a presence record in the store, then resets the event
-    /// counters of `seen`. The wait is needed because `lb1` can collect exports before it has
-    /// written its own record.
+    /// counters of `seen`. Without the wait, `lb1` might write its presence record after the reset,
+    /// and that write would be counted.
     fn forget(&self) {
         let there = || self.watching.exports.borrow().hosts.len();
         wait_for("all are there", &[], || there() == 3);
@@ -173,9 +173,8 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
     site.forget();
     let _web1 = site.web1(&["a", "b"], &[]);
     wait_for("it runs", &[], || site.status("web1", "exports") == 2);
-    // If the restart of `web1` caused any write, that write is in the store by now. Let a third
-    // host publish `c`. Writes arrive in order, so once `c` is collected, all earlier writes have
-    // arrived too.
+    // Use the export `c` of a third host as a marker. Watch events arrive in order. Once `c` is
+    // collected, any write caused by the restart of `web1` has been counted.
     let third = Agent::start(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
     site.lists(&["a", "b", "c"]);
     drop(third);

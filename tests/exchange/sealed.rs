@@ -200,8 +200,8 @@ fn newly_sealed_field_is_never_published_in_the_open() {
         let now = store.range(&prefix).await.expect("etcd answers").revision;
         store.watch(&prefix, now + 1).await.expect("etcd answers")
     });
-    // Add 4,000 resources, so that the agent switches to the new graph slowly. If the agent wrongly
-    // publishes the old, unencrypted export meanwhile, that write has time to reach the store.
+    // Add 4,000 resources, so that the agent switches to the new graph slowly. The delay exposes a
+    // possible race, in which the agent publishes the old, unencrypted export during the switch.
     let many: String = (0..4_000).map(|at| format!("  - name: n{at}\n")).collect();
     let edit = graph("{to: [web1], seal: [content]}", &format!("  noop:\n{many}"));
     let edit = edit.replace("DIR", &folder.display().to_string());

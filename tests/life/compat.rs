@@ -18,8 +18,8 @@ use crate::support::etcd::etcd;
 use crate::support::process::Process;
 use crate::support::{LONG, PROGRAM, wait_with};
 
-/// The client and peer URLs for the agent under test. An older version of quorate used the same
-/// URLs when it wrote the state directory that is archived in `tests/compat`.
+/// The client and peer URLs for the agent under test. They must match the URLs in the archived
+/// state directory from `tests/compat`.
 const ADDRESSES: [&str; 4] =
     ["--client-urls", "http://127.77.0.1:23790", "--server-urls", "http://127.77.0.1:23800"];
 /// The directory in which the archived graph (`site.yaml`) manages files.

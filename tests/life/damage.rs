@@ -65,8 +65,9 @@ fn member_rejoins_after_its_data_was_deleted() {
     });
 }
 
-/// Deletes the etcd data of a running member. The host must rejoin as a new member. Keeping the old
-/// member ID would be unsafe: the cluster would rely on that member for writes that it has lost.
+/// Deletes the etcd data of a running member. The host must rejoin as a new member. Under its old
+/// member ID, the cluster would wrongly assume that the member still has all the writes that it
+/// acknowledged.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();
@@ -179,9 +180,9 @@ fn only_member_keeps_its_damaged_data() {
     assert!(host.archived().is_empty());
 }
 
-/// etcd was killed after it created its log, but before it recorded the first voter in that log.
-/// With such a log, etcd can never elect a leader. Starting over is safe, because no other host can
-/// have joined yet.
+/// Simulates a kill while the first host creates the cluster. etcd has created its log, but the log
+/// lists no voter yet, so etcd can never elect a leader. The agent must start over with new data.
+/// That is safe, because no other host can have joined yet.
 #[test]
 fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");

@@ -139,8 +139,8 @@ fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let mut third = h3.start(&[&h1]);
     third.role(LONG, "learner");
     let lines = first.log().lines().count();
-    // Check that h1 does not flood its log. Two seconds are enough to tell, because a flood would
-    // add ten lines a second.
+    // Check that h1 does not flood its log. A flood would add ten lines a second, so watching for
+    // two seconds is enough.
     std::thread::sleep(Duration::from_secs(2));
     let more = first.log().lines().count() - lines;
     assert!(more <= 3, "{more} lines in 2 s: {}", first.log());

@@ -40,8 +40,8 @@ fn joining_host_killed_at_any_step_joins_at_next_start() {
     }
 }
 
-/// A host skips its own URL in the list of seeds, even if that URL uses another name, such as
-/// `localhost`.
+/// A host ignores a seed that points to itself, even if the seed uses another name for the host,
+/// such as `localhost`.
 #[test]
 fn hosts_with_the_same_seed_form_a_cluster() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -168,9 +168,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // Reads the timer flags from the command line of the host's etcd. It retries, because etcd may
-    // be down for a moment: the agent restarts etcd if the member list has changed since etcd
-    // started.
+    // Waits until the host's etcd runs with the cluster's heartbeat and election timeout. etcd may
+    // be down for a moment, because the agent can restart it after the member list has changed.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();

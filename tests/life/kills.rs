@@ -39,8 +39,8 @@ fn moment(n: usize) -> Moment {
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         within.start + (mixed ^ (mixed >> 31)) % (within.end - within.start)
     };
-    // The kill comes at a random time, up to `most` milliseconds into the operation. The values of
-    // `most` are slightly above the usual duration of each operation on two cores.
+    // The kill comes at a random time, up to `most` milliseconds into the operation. Each limit is
+    // slightly longer than the operation usually takes on a machine with two cores.
     let (during, most) =
         [(During::Founding, 1_400), (During::Joining, 1_600), (During::Leaving, 400)][n % 3];
     let decider = during != During::Founding && n / 3 % 3 == 2;
@@ -116,9 +116,9 @@ impl Site {
             self.agents[victim] = self.start(victim);
         }
         healthy(&self.agents.iter().collect::<Vec<_>>(), 3);
-        // Wait until each listed member has the ID that one of the three hosts has saved. This can
-        // take a while. Suppose a host was killed in the middle of leaving. After its restart, it
-        // may first complete the leave, and then rejoin with a new ID.
+        // Wait until the cluster's member list matches the member IDs that the three hosts have
+        // saved. This can take a while: a host that was killed while leaving may first finish
+        // leaving, and then rejoin with a new ID.
         self.agents[0].until(LONG, |s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
             let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();

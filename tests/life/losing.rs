@@ -61,8 +61,8 @@ fn dead_voter_keeps_its_place_without_a_spare() {
         voters(s) == 2 && s["cluster"]["quorum"] == true && s["role"] == "voter"
     };
     agents[0].until(LONG, dead);
-    // Each agent reserves its host name with an etcd lease. A voter counts as dead only after this
-    // lease has expired, so wait longer than that.
+    // Wait long enough for the cluster to consider the killed voter dead. That includes 10 s for
+    // the agent's etcd lease to expire.
     wait_with(LONG, String::new, || {
         (killed.elapsed() > Duration::from_secs(10 + REPLACED)).then_some(())
     });
@@ -109,8 +109,8 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
         count == 3 && voters(s) == 3
     });
     println!("both are out {:?} after they were killed", killed.elapsed());
-    // The lease on a dead host's name normally expires within 10 s. But a newly elected etcd leader
-    // renews all leases, so the lease can last for up to 21 s.
+    // A killed agent's etcd lease normally expires within 10 s. A leader election resets the timers
+    // of all leases, so the expiry can take up to 21 s.
     assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
     agents[3] = start(3);
     agents[4] = start(4);

@@ -149,8 +149,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Drop everything except `--hostname`, which stands in for the machine's name in this test.
-        // A real host that loses all its options still has the same name.
+        // Drop all options except `--hostname`. A real host would keep its name, because it takes
+        // the name from the machine. A test host needs this option instead.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

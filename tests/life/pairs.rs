@@ -99,8 +99,8 @@ fn play(joiner: &str, decider: &str) -> Duration {
         let heir = ["h1", "h2"].into_iter().find(|host| status["cluster"]["leader"] != *host);
         let mut command = Command::new(PROGRAM);
         command.args(["cluster", "move-leader", heir.expect("one of two"), "--prefix"]);
-        // Ignore the result. In this test case, the agent of the new leader dies as soon as it
-        // becomes the controller, so the answer can get lost.
+        // Ignore the result, because the command may get no answer. In this test case, the agent on
+        // the new leader's host dies as soon as it becomes the controller.
         command.arg(hosts[2].state()).output().expect("the program runs");
     }
     agents.push(start(&hosts[3], seed(3), Some(joiner.to_owned())));

@@ -84,9 +84,9 @@ fn writes_continue_after_first_host_leaves() {
     assert_eq!(phases, ["none", "none", "member"]);
 }
 
-/// h1 creates the cluster, and then waits a few seconds before it first reads the cluster's state.
-/// The test makes h1 leave during that wait, when h1 does not yet know that other hosts have
-/// joined. h1 must still leave properly and release its name.
+/// After creating the cluster, h1 does not read the cluster's state for a few seconds. So h1 does
+/// not yet know that other hosts have joined. If h1 is stopped during this time, it must still
+/// leave the cluster and release its host name.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -202,8 +202,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(slowest < Duration::from_secs(1), "{slowest:?}");
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
-    // A kill can leave etcd with an empty Raft log. With such a log, etcd can never elect a leader.
-    // The agent archives such data as `unfounded`. No other data may be archived.
+    // The only acceptable reason for archiving data here is `unfounded`. It means that a kill left
+    // etcd with an empty Raft log, with which etcd can never elect a leader.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }

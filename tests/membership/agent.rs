@@ -28,7 +28,7 @@ use super::world::{Luck, World};
 
 /// The desired cluster size, which the first host sets.
 pub(crate) const IDEAL: u16 = 3;
-/// The duration of the absence that a stopping agent announces to the cluster, in seconds.
+/// A stopping agent announces that it will be away for this many seconds.
 const AWAY: u64 = 30;
 
 /// A simulated agent process. Each restart creates a new one.
@@ -40,8 +40,8 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// A copy of `claim`, the agent's reservation of its host name. The copy is made when the agent
-    /// offers to become a member, so that a later change can be detected.
+    /// The value of `claim` at the time when the agent offered to become a member. The agent
+    /// compares the two to detect that the reservation of its host name has changed.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
@@ -49,8 +49,8 @@ pub(crate) struct Agent {
     /// The time at which the agent made its shutdown plan, and whether the plan is to leave the
     /// cluster.
     plan: Option<(u64, bool)>,
-    /// True if the request to stop this agent came more than `SETTLED` milliseconds after the last
-    /// fault. By then, the controller has had time to notice that fault.
+    /// Whether the controller had time to notice the last fault before this agent was asked to
+    /// stop. That takes `SETTLED` milliseconds.
     pub(crate) calm: bool,
     /// Whether the agent no longer acts as controller and no longer refreshes its name claim.
     ceased: bool,
@@ -88,9 +88,9 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // Another host may be shutting down, and may already have planned to leave the cluster or
-        // to stay. That plan did not count on the agent that starts here, so it may turn out wrong.
-        // Record the time, so that the test does not blame that host (see `judge_plan`).
+        // An agent that is shutting down predicts whether its host will leave the cluster. The
+        // start of another agent can make that prediction wrong. Record the start time, so that
+        // `judge_plan` skips its check.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,
@@ -505,8 +505,8 @@ impl World {
         }
     }
 
-    /// Finds out the state of the cluster on behalf of a stopping agent. Also records whether the
-    /// agent plans to leave the cluster. A real agent would announce this plan.
+    /// Reads the state of the cluster for a stopping agent. Also records in `agent.plan` whether
+    /// the agent expects to leave the cluster.
     fn look_around(&mut self, i: usize, agent: &mut Agent, member: Option<u64>) -> leave::Event {
         let alone = member.is_some_and(|id| self.etcd.voters() == [id]);
         let seen = member.and_then(|id| self.see(i, id));

@@ -21,8 +21,8 @@ use super::world::{Luck, TICK, World};
 const FRESH: u64 = 2_000;
 /// Time until a voter that does not answer counts as dead, in milliseconds.
 const DEAD_AFTER: u64 = 10_000;
-/// How long the controller may need to notice a fault or a change of the desired size. It acts on
-/// data that is up to `FRESH` old, and runs only once per tick.
+/// How long the controller may need to notice a fault or a change of the desired size. The
+/// controller runs once per tick, and its data can be up to `FRESH` milliseconds old.
 pub(crate) const SETTLED: u64 = FRESH + TICK;
 
 /// The state of a controller.
@@ -288,9 +288,10 @@ impl World {
         }
     }
 
-    /// Checks that the removal of a voter is justified by the true state. The removed voter must be
-    /// dead, leaving or surplus, and the other voters must keep a quorum. Skips the check if the
-    /// last fault is so recent that the controller cannot know about it.
+    /// Checks that the controller was right to remove a voter, given the real state of the
+    /// simulated cluster. The removed voter must be dead, leaving or surplus, and the other voters
+    /// must keep a quorum. Skips the check if the last fault is so recent that the controller
+    /// cannot know about it.
     fn judge_removal(&mut self, ticket: &ChangeRecord) {
         let id = ticket.member;
         let voters = self.etcd.voters();
@@ -318,9 +319,9 @@ impl World {
         }
     }
 
-    /// Whether it is too early to treat host `i` as dead. A host is normally dead once its etcd has
-    /// been unreachable for `DEAD_AFTER`. If the host's agent has kept running, the limit is ten
-    /// times `DEAD_AFTER`.
+    /// Whether it is too early to treat host `i` as dead. A host counts as dead once its etcd has
+    /// been unreachable for `DEAD_AFTER` milliseconds. This takes ten times as long if the host's
+    /// agent has kept running.
     fn is_brief(&self, i: usize) -> bool {
         let host = &self.hosts[i];
         let silent = self.now - host.reached_at;

@@ -27,8 +27,8 @@ const TROUBLE: u64 = 300_000;
 const END: u64 = 600_000;
 /// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;
-/// The initial length of the simulated Raft log. A new learner lags by at least this many entries,
-/// which is too much for a promotion.
+/// The initial length of the simulated Raft log. The log is so long that a new learner cannot be
+/// promoted before it has caught up.
 const LOG: u64 = 10_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -128,8 +128,8 @@ pub(crate) struct World {
     pub(crate) unlucky: u64,
     election_at: Option<u64>,
     uuids: u64,
-    /// The time of the last fault. Some checks skip decisions that were made without knowledge of
-    /// that fault.
+    /// The time of the last fault. An agent cannot know about a fault immediately, so the test does
+    /// not check decisions that were made around this time.
     pub(crate) disturbed: u64,
     pub(crate) wrong: Option<String>,
 }
@@ -225,8 +225,8 @@ impl World {
         })
     }
 
-    /// The host's agent and its etcd have both run without interruption since the returned time.
-    /// Returns a time far in the future if either is not running.
+    /// Returns the time since which both the agent and the etcd of host `i` have run without
+    /// interruption. If either is not running, returns a time far in the future.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {
@@ -266,8 +266,9 @@ impl World {
                 continue;
             }
             let since = *self.hosts[i].reached_since.get_or_insert(self.now);
-            // Count a contact only if it lasted long enough for the controller to notice. The
-            // controller checks once a second, and can be busy for three seconds.
+            // The host counts as reached only after it has been reachable for 4.5 s. The controller
+            // could miss a shorter period: it checks once a second, and can be busy for three
+            // seconds.
             if self.now - since > 4_500 {
                 self.hosts[i].reached_at = self.now;
             }
@@ -485,8 +486,7 @@ impl World {
                 return;
             }
         }
-        // After any of the faults above except a network partition, reconnect all hosts. Otherwise,
-        // an earlier partition could last for ever.
+        // End any earlier network partition, so that it cannot last for ever.
         self.hosts.iter_mut().for_each(|h| h.group = 0);
     }
 
@@ -508,9 +508,9 @@ impl World {
 
     /// Deletes the data of a member, but only if the cluster can tolerate the loss.
     ///
-    /// Does nothing while the cluster shrinks. The controller acts on data that can be two seconds
-    /// old, so it could miss the loss and still remove a healthy voter. With two voters gone at
-    /// once, the cluster could lose its quorum.
+    /// Does nothing while the cluster shrinks. The controller's data can be two seconds old, so the
+    /// controller might remove a healthy voter before it notices the data loss. Two voters would
+    /// then be gone at once, and the cluster could lose its quorum.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

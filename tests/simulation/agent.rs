@@ -221,8 +221,8 @@ impl Agent {
         );
         let fresh = format!("{} {}", self.host, self.me.run);
         match standing(&self.me, self.roster.present(&self.host), &own, self.written) {
-            // `Inherited` cannot occur here. That state requires a host name that the cluster has
-            // reserved (`self.me.named_at`), and simulated agents reserve no names.
+            // `Inherited` cannot occur here. It occurs only if the agent has reserved its host name
+            // in the cluster (`self.me.named_at`), which simulated agents never do.
             PresenceState::Taken { .. } | PresenceState::Inherited { .. } => None,
             PresenceState::Ours { lease, session, revision } => {
                 self.lease = Some(lease);

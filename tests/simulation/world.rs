@@ -51,8 +51,8 @@ struct Host {
     /// dropped.
     link: u64,
     connected: bool,
-    /// The arrival time of the last event sent to this host. The next event must not arrive
-    /// earlier.
+    /// The time at which the most recently sent event reaches this host. Later events must not
+    /// arrive before this time, so that events stay in order.
     arrival: u64,
     refreshed: u64,
     /// Set when the agent must check whether it has anything to publish to the store.
@@ -359,8 +359,8 @@ impl World {
         }
     }
 
-    /// Publishes exports: refreshes the lease and writes what is needed. Requests and answers can
-    /// get lost.
+    /// Refreshes the agent's lease, and writes its changed exports to the store. Requests and
+    /// answers can get lost.
     fn publish(&mut self, at: usize) {
         let now = self.now;
         let lucky = now >= TROUBLE || !self.dice.one_in(8);
@@ -427,7 +427,7 @@ impl World {
                     return Err(format!("{}: {path} is {is:?}, not {content:?}", host.name));
                 }
             }
-            // Also count the two directory resources, which have no content.
+            // Add 2 for the directory resources, which `expected` does not list.
             let vertices = expected.len() + 2;
             if agent.graph.vertices.len() != vertices {
                 let ids: Vec<_> = agent.graph.vertices.keys().collect();

@@ -31,16 +31,15 @@ struct Block {
     next: u16,
     end: u16,
     /// The lock file that reserves this block of ports while this test program runs. Without the
-    /// lock, another test program could take a port that this program has just found free.
+    /// lock, two test programs could pick the same free port.
     _ours: File,
 }
 
 impl Block {
     fn take() -> Block {
         let blocks = (PORTS.end - PORTS.start) / BLOCK;
-        // Use the process ID to choose the block of ports to try first. This helps to avoid a block
-        // that another test program has just used, because ports in that block may still be
-        // closing.
+        // Start at a block that depends on the process ID. Consecutive test programs then tend to
+        // use different blocks, and avoid ports whose old connections are still closing.
         let start = std::process::id() % u32::from(blocks);
         for n in 0..blocks {
             let block = (start as u16 + n) % blocks;

@@ -34,9 +34,9 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
     }
 }
 
-/// Restarts a killed agent until the start succeeds. An agent may have been killed before it saved
-/// its identity. It then looks like a different agent, and is rejected until the old lease on its
-/// host name expires.
+/// Starts an agent after a kill, and retries while its host name is taken. This happens if the old
+/// process was killed before it saved its identity. The cluster then treats the new process as a
+/// different agent, and rejects it until the old lease expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     let deadline = Instant::now() + Duration::from_secs(2 * LONG);
     loop {
@@ -180,8 +180,9 @@ impl Host {
         took
     }
 
-    /// Checks that `something` leaves the state directory of `agent` unchanged. Meanwhile the agent
-    /// and its etcd are paused, so that they write nothing.
+    /// Calls the closure `something`, and checks that it does not change the state directory of
+    /// `agent`. The agent and its etcd are paused during the call, so that they write nothing
+    /// themselves.
     pub(crate) fn untouched_by(&self, agent: &Agent, something: impl FnOnce()) {
         let still = Still::now(self, agent);
         let before = wait_with(
@@ -210,7 +211,8 @@ impl Host {
         identity[field].clone()
     }
 
-    /// The reasons why the host archived data. They are read from the names of the archives.
+    /// Returns the reason for each archive of old data on this host, such as `removed`. The reason
+    /// is part of the archive's name.
     pub(crate) fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =

@@ -102,8 +102,8 @@ pub(crate) async fn until(
     wanted: impl Fn(&ClusterStatus) -> bool,
 ) {
     let mut status = handle.status.clone();
-    // An agent without etcd polls the cluster only on request. Send it the same requests that
-    // `quorate status` sends.
+    // An agent that runs no etcd updates its cluster status only when asked. So keep asking, as
+    // `quorate status` would.
     let asking = async {
         loop {
             handle.operator.look().await;
@@ -176,8 +176,8 @@ pub(crate) async fn listed(port: u16, state: &Path) -> bool {
     answer.contains("peerURLs")
 }
 
-/// Sends a request to a join port and returns the answer. If `own` is true, the client presents the
-/// host's certificate.
+/// Sends a POST request to the port on which an agent issues certificates, and returns the
+/// response. If `own` is true, the client presents the host's certificate.
 pub(crate) async fn post(port: u16, path: &str, body: &str, state: &Path, own: bool) -> String {
     let length = body.len();
     let request = format!("POST {path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}");

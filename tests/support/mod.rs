@@ -91,8 +91,8 @@ impl Site {
         Site { folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
-    /// Creates an empty folder outside the system's temporary folder. Other programs also write to
-    /// the system's folder, and their files would wake the agent.
+    /// Creates an empty folder outside the system's temporary folder. The agent watches parent
+    /// folders, so it would wake up whenever another program creates a temporary file.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }

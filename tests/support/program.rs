@@ -10,8 +10,8 @@ use std::sync::OnceLock;
 /// an optimised build, which makes the tests much faster.
 pub(crate) const PROGRAM: Program = Program;
 
-/// The path of the program under test. The path is known only at run time, so this unit struct
-/// provides it through `AsRef` and `Display`.
+/// The path of the program under test. A string constant would not work, because the path is known
+/// only at run time. This unit struct provides the path through `AsRef` and `Display`.
 #[derive(Clone, Copy)]
 pub(crate) struct Program;
 

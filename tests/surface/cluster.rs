@@ -136,8 +136,8 @@ fn collected_file_fails_until_its_directory_exists() {
 }
 
 /// Runs an example from mgmt, the tool that quorate is modelled on. The example has a mistake: no
-/// resource creates the directory for the collected file. The file must fail until the test adds
-/// that directory to the graph.
+/// resource creates the directory for the collected file. The `file` resource must keep failing
+/// until the test adds a resource for that directory.
 fn shipped(letter: &str) {
     let graph = |more: &str| {
         format!(

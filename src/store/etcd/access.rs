@@ -1,5 +1,5 @@
-//! Credentials for etcd: certificates, and the name and password of a user. They can change while
-//! gRPC channels are open. A change affects only the channels that are opened afterwards.
+//! Credentials for etcd: certificates, and the name and password of a user. The certificates can be
+//! replaced at any time. gRPC channels that are already open keep using the old ones.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -24,9 +24,9 @@ struct Inner {
     client: Option<Credentials>,
     host: Option<Credentials>,
     alias: Option<(String, String)>,
-    /// Caches the connection settings for each URL, with their creation time. A host reconnects
-    /// often while it waits for its cluster. Without the cache, the host would spend more time on
-    /// parsing certificates than on the failed connections.
+    /// Caches the connection settings for each URL, with their creation time. Building these
+    /// settings requires parsing certificates, which costs more than a failed connection attempt. A
+    /// host makes many such attempts while it waits for its cluster.
     prepared: HashMap<String, (Endpoint, Instant)>,
 }
 
@@ -47,9 +47,9 @@ pub(crate) struct Exported {
 /// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
 /// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long the connection settings for a URL (an `Endpoint`) are cached. A connection from a
-/// cached `Endpoint` resumes an earlier TLS session, and does not check the server's certificate
-/// again. So this time also limits how long a certificate goes unchecked.
+/// How long the connection settings for a URL (an `Endpoint`) are cached. Connections from a cached
+/// `Endpoint` resume an earlier TLS session, which skips the check of the server's certificate.
+/// When the cache entry expires, the next connection checks the certificate again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);

@@ -20,11 +20,11 @@ use crate::store::PREFIX;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// Sets the delay between searches for a working member: 1/16 of the time that the outage has
-/// lasted so far. Searches thus become rarer as the outage goes on.
+/// The delay between two searches for a working member grows during an outage. It is the duration
+/// of the outage so far, divided by this number.
 const DELAY_FRACTION: u32 = 16;
-/// The interval of HTTP/2 pings on channels with open streams. `PING_OTHERS` applies to an external
-/// etcd. `PING_OURS` is shorter, because an etcd that was started by an agent accepts more frequent
+/// The intervals of HTTP/2 pings on channels with open streams. `PING_OTHERS` is for an external
+/// etcd. `PING_OURS` is for an etcd that an agent has started; such an etcd allows more frequent
 /// pings.
 const PING_OTHERS: Duration = Duration::from_secs(5);
 const PING_OURS: Duration = Duration::from_secs(2);
@@ -78,8 +78,8 @@ impl Bound {
 #[derive(Default)]
 struct Inner {
     urls: Vec<String>,
-    /// The URLs that the agent was started with. Every search for a working member includes them,
-    /// since all known voters may have been replaced while this host was offline.
+    /// The URLs that the agent was started with. Every search for a working member also tries these
+    /// URLs. The voters that this host knows may all have been replaced while it was offline.
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
@@ -235,14 +235,14 @@ impl Endpoints {
             }
             let changed = self.changed.notified();
             if let Some(chosen) = self.choose().await {
-                // Fetch the voters' URLs now. This host may know only one seed URL, and that member
-                // could fail before the next regular update of the URLs.
+                // Fetch the URLs of all voters now, without waiting for the regular update. This
+                // host may know only one member so far, and would have no fallback if that member
+                // failed.
                 self.update_voters(&chosen).await;
                 continue;
             }
             let since = *self.guard().searching_since.get_or_insert_with(Instant::now);
-            // No member answered. A member does not notify its clients when it comes back. So
-            // search again after a delay, or as soon as the URLs change.
+            // No member answered. Search again after a delay, or as soon as the URLs change.
             timeout(search_delay(since.elapsed()), changed).await.ok();
         }
     }

@@ -33,14 +33,15 @@ pub(crate) use endpoints::{read_cluster_key, requires_root};
 const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
-/// The maximum number of entries per prefix when several prefixes are read in one request. This is
-/// enough for one record per host in most clusters. Even if all records have the maximum size, the
-/// answer holds only 16 MiB per prefix.
+/// The maximum number of entries per prefix when several prefixes are read in one request. A prefix
+/// with one record per host stays below this limit in most clusters. Even if all records have the
+/// maximum size, the answer holds only 16 MiB per prefix.
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
-/// Large ranges of keys are read in pages. This is the target size of a page in bytes. The sizes of
-/// the entries on one page determine how many entries are requested for the next page.
+/// Large ranges of keys are read in pages. This is the target size of a page in bytes. etcd limits
+/// a page by its number of entries, so that number is estimated from the entry sizes on the
+/// previous page.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than the time needed to detect a failed
 /// leader and elect a new one.
@@ -49,9 +50,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many attempts use the short [`ATTEMPT_TIMEOUT`]. Together they last about as long as an
-/// election. These quick retries let a call reach a new leader soon after the election. For each
-/// further attempt, the time limit doubles, because the store may just be slow.
+/// How many attempts of a call have the short time limit [`ATTEMPT_TIMEOUT`]. These attempts
+/// together last about as long as a leader election, so the call reaches a new leader quickly.
+/// After them, the time limit doubles with each attempt, in case the store is just slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
 /// some pages of a range.
@@ -228,9 +229,9 @@ impl EtcdStore {
     /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed.
     ///
     /// If the answer to a write is lost, the write is sent again. This is safe: a write is either
-    /// idempotent or guarded by the comparisons of a transaction. However, if the first request
-    /// succeeded, the repeated transaction may find its keys already changed. The caller then gets
-    /// `applied: false`, and must read the keys to learn the outcome.
+    /// idempotent or guarded by the comparisons of a transaction. However, a repeated transaction
+    /// can fail its comparisons because its first attempt has already changed the keys. The caller
+    /// then gets `applied: false`, and must read the keys to learn the outcome.
     async fn call<T, F, R>(&self, request: F) -> Result<T, StoreError>
     where
         F: Fn(Client) -> R,
@@ -256,9 +257,9 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit for the next attempt. If attempts fail immediately,
-                        // this line can run about 200 times. Without `min`, the duration would
-                        // overflow.
+                        // Double the time limit for the next attempt. The `min` prevents an
+                        // overflow: one call can double the limit about 200 times if its attempts
+                        // fail immediately.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // Without this delay, the loop would spin if the only remaining endpoint
@@ -393,8 +394,8 @@ fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, ResponseHeader::revision)
 }
 
-/// Converts a key-value pair of etcd. Invalid UTF-8 in a key is replaced, so such a key matches
-/// none of quorate's keys.
+/// Converts an etcd key-value pair to an [`Entry`]. Invalid UTF-8 in a key becomes U+FFFD. The
+/// resulting key matches none of quorate's keys.
 pub(crate) fn entry(kv: &KeyValue) -> Entry {
     Entry {
         key: String::from_utf8_lossy(kv.key()).into_owned(),
@@ -410,8 +411,8 @@ fn next_page_size(sizes: impl Iterator<Item = usize>) -> i64 {
     i64::try_from(PAGE_BYTES / largest).unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE)
 }
 
-/// Returns the end of the range of all keys that start with `prefix`. If the range has no upper
-/// bound, the result is `\0`, which etcd reads as "to the last key".
+/// Returns the end of the range of all keys that start with `prefix`. Returns `\0` if the range has
+/// no upper bound; for etcd, this value means "up to the last key".
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

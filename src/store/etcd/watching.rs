@@ -1,8 +1,8 @@
 //! Runs a watch on one etcd endpoint and passes the changes to the caller, in order. The changes of
 //! one revision are always passed on together.
 //!
-//! After an error, the watch ends. The caller must catch up with a new read, since only the caller
-//! knows which changes it has received.
+//! After an error, the watch ends. The caller must then read the store again to find the changes
+//! that it missed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 /// How long etcd may take to confirm a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without events, the watch sends a progress request to check that etcd still
-/// answers. The progress responses are not forwarded to the reader, because they can overtake
-/// events in etcd 3.4.24 and older (etcd-io/etcd#15220).
+/// answers. The response is not passed on to the caller: etcd 3.4.24 and older can report progress
+/// up to a revision before sending that revision's events (etcd-io/etcd#15220).
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens a watch and forwards its events to a bounded queue.
@@ -103,10 +103,10 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // A progress request got no answer, but the watch may still be healthy. etcd ignores
-            // these requests while a watch's start revision is in the future (since 3.4.38, 3.5.22
-            // and 3.6.2). That is common, because a watch often starts at the revision of the next
-            // write. So test the member with a read, and keep the watch if the member answers.
+            // A progress request got no answer, but the watch may still be healthy. Since 3.4.38,
+            // 3.5.22 and 3.6.2, etcd ignores progress requests until the store reaches the watch's
+            // start revision. Many watches start at a revision that does not exist yet. So test the
+            // member with a read, and keep the watch if the member answers.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("timed out while watching for changes".into()),

@@ -1,9 +1,9 @@
 //! Reads only the resources that an edit has changed.
 //!
-//! The smallest range of resources that covers all changes is parsed as a separate list. Two lines
-//! are put in front of the range. They stand for the parent keys (`resources:` and the kind), and
-//! are indented as in the file. The parser then reads the range exactly as it would in the whole
-//! text.
+//! This module finds the smallest run of consecutive resources that contains all changes, and
+//! parses only that range of the text. It first prepends two lines that imitate the parent keys,
+//! such as `resources:` and `file:`, with their original indentation. The parser then reads the
+//! range exactly as it would in the whole text.
 //!
 //! If the range is not a list of resources, or causes any error or warning, the caller must parse
 //! the whole text instead. Only that full parse reports mistakes.
@@ -68,8 +68,8 @@ pub(crate) fn edit_with(
         bytes: new.len().cast_signed() - old.len().cast_signed(),
         lines: breaks(cut.text) - breaks(&old[cut.old]),
     };
-    // Build the changed resources to check their fields. The other resources need no new check,
-    // because this function gets here only if the old text had no errors or warnings.
+    // Build the changed resources to check their fields. The unchanged resources were already
+    // checked when the old text was parsed.
     checks::build(kinds, &mut resources, &ReadSoFar::default(), &mut sink);
     let edit = Edit { resources, in_place, replaced: cut.replaced, starts, values, shift };
     if !alone {
@@ -149,11 +149,11 @@ struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// Returns the shift that converts positions in the parsed excerpt to positions in the whole
-    /// file. The excerpt is the changed range with two lines of parent keys in front.
+    /// Returns the [`Shift`] that converts positions in the parsed excerpt to positions in the
+    /// whole file. The excerpt consists of `self.context` followed by `self.text`.
     ///
-    /// The parameter `before` is the first resource of the range, as parsed before the edit. Its
-    /// line number is used to compute the line at which the range starts.
+    /// `before` is the first resource of the range in the old text. Its line number shows where the
+    /// range starts in the file.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);
@@ -168,8 +168,8 @@ impl<'a> Cut<'a> {
         let same = common_start(old.as_bytes(), new.as_bytes());
         let room = old.len().min(new.len()) - same;
         let same_end = common_end(old.as_bytes(), new.as_bytes()).min(room);
-        // Suppose a line is inserted exactly where resource B starts. The line may be a new field
-        // of the preceding resource A. So in this case, start the range at A.
+        // If the change begins exactly at the start of a resource, also parse the preceding
+        // resource. A line that was inserted there may be a new field of the preceding resource.
         let first = seams.starts.partition_point(|start| *start < same).checked_sub(1)?;
         let list = seams.list_of(first)?;
         let behind = seams.starts.partition_point(|start| *start < old.len() - same_end);
@@ -195,8 +195,8 @@ impl<'a> Cut<'a> {
     }
 
     /// Parses the changed range. Returns three things: the byte offset of each resource, the parsed
-    /// resources, and the number of YAML values. The offsets include the two lines that are put in
-    /// front of the range (the field `context`).
+    /// resources, and the number of YAML values. The offsets count from the start of
+    /// `self.context`, which is prepended to the range.
     fn read(
         &self,
         kinds: &[&Kind],

@@ -5,9 +5,8 @@
 //! `resources:` and `file:`. The piece after the cut gets these two keys as its first lines. The
 //! piece before the cut gets a dummy entry (`- ~`) as its last line.
 //!
-//! The guess was right if the parser finds the dummy at the end of the `file:` list, with that
-//! list's indentation. The parser then starts the next piece in the same state as if it had read
-//! all the preceding text.
+//! A cut is confirmed if the parser reads the dummy entry as the last item of the `file:` list,
+//! with the expected indentation. The next piece then parses exactly as it would in the whole text.
 //!
 //! If a guess was wrong, or there is any error or warning, the caller must parse the text in one go
 //! instead. Only that full parse reports mistakes.
@@ -47,8 +46,8 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Neither this
-    /// list nor `kinds` includes the keys that [`KeyPath::heading`] prepended for parsing.
+    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Keys that were
+    /// only added by [`KeyPath::heading`] are left out, both here and in `kinds`.
     keys: Vec<String>,
     /// The keys below `resources`, such as `file`.
     kinds: Vec<String>,
@@ -84,8 +83,8 @@ pub fn cut(text: &str, size: usize) -> Option<Vec<Piece<'_>>> {
 /// indentation of the `-` before each entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct KeyPath<'a> {
-    /// The YAML key above a list of resources, such as `file`, and the indentation of that key.
-    /// `None` for the list of edges.
+    /// The name of the resource kind, such as `file`, and the indentation of that YAML key. `None`
+    /// for the list of edges.
     kind: Option<(&'a str, usize)>,
     dash: usize,
 }
@@ -120,9 +119,9 @@ impl<'a> KeyPath<'a> {
         self.is_line(text, items.first()?, at)
     }
 
-    /// Removes the dummy entry that [`KeyPath::ending`] added to the end of the document. Returns
-    /// `None` unless the parser read that entry as the last item of this list. The parameter `at`
-    /// is the byte offset where the entry's line must start.
+    /// Removes the dummy entry that [`KeyPath::ending`] appended. The dummy must be the last item
+    /// of the list that `self` describes, and its line must start at the byte offset `at`.
+    /// Otherwise returns `None`.
     fn take_ending(self, text: &str, root: &mut Rc<Node>, at: usize) -> Option<()> {
         let mut node = root;
         for (name, indent) in self.keys() {

@@ -39,9 +39,8 @@ pub(crate) struct List {
 impl Seams {
     /// Finds the positions where the text can be cut.
     ///
-    /// Use the result only if the text has no errors or warnings. The reason is that list entries
-    /// are matched to resources by counting. A faulty entry may produce no resource, and all later
-    /// entries would then be matched to the wrong resources.
+    /// Use the result only if the text has no errors or warnings. The result assumes that each list
+    /// entry produces exactly one resource, but an invalid entry may produce none.
     pub(crate) fn of(text: &str, document: &Document) -> Seams {
         Seams::found(text, document).unwrap_or_default()
     }
@@ -97,9 +96,8 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
     }
 }
 
-/// Returns the byte offset of each entry's line, and the indentation of the dashes. Each entry must
-/// directly follow its `- ` on the same line, with only spaces before the dash. All dashes must be
-/// in the same column. Otherwise returns `None`.
+/// Returns the byte offset of each entry's line, and the indentation of the dashes. Returns `None`
+/// unless each entry starts a line in the form `- name: a`, with all dashes in the same column.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {

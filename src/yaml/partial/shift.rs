@@ -7,8 +7,8 @@ use crate::diag::Span;
 use crate::graph::{EdgeSpec, ResourceSpec};
 use crate::spec::CollectRule;
 
-/// Moves source positions by a number of bytes and lines. Columns stay the same, because only whole
-/// lines are inserted or removed before a moved position.
+/// Moves source positions by a number of bytes and lines. Columns need no adjustment, because the
+/// text is only cut at line boundaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shift {
     /// A byte offset in the old text. Only positions at or after this offset are adjusted.

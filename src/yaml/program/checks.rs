@@ -60,8 +60,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
         names.check_end(&one.receive.from, one.from_span, sink);
     }
     let stated = graph::stated_edges(program);
-    // If a resource names itself in `recv`, skip the resulting edge. This mistake was already
-    // reported.
+    // A resource that receives a value from itself (`recv`) has an edge to itself. That mistake was
+    // already reported, so exclude the edge from the cycle check.
     let edges: Vec<EdgeSpec> = stated
         .into_iter()
         .enumerate()
@@ -73,8 +73,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
     }
 }
 
-/// Reports each resource ID that occurs twice in `specs`, unless one of the two has `hosts`.
-/// Returns where the graph file first declares each ID.
+/// Reports duplicate resource IDs in `specs`. A duplicate is allowed if either declaration has a
+/// `hosts` key. Returns where the graph file first declares each ID.
 fn unique<'a>(
     specs: impl Iterator<Item = &'a ResourceSpec>,
     most: usize,
@@ -138,8 +138,8 @@ struct Names<'a> {
 }
 
 impl Names<'_> {
-    /// Checks one end of an edge. The resource at that end must be applied on this host, or be of a
-    /// kind that a rule can collect. Otherwise reports an error.
+    /// Checks one end of an edge. Reports an error if this host neither applies the resource `id`
+    /// nor has a collect rule for its kind.
     fn check_end(&self, id: &ResourceId, span: Span, sink: &mut Findings) {
         if self.here.contains_key(id) || self.may_be_collected(id.kind()) {
             return;

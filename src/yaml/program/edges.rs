@@ -46,8 +46,8 @@ impl Reader<'_> {
                 "to" => (given[1], ends[1]) = (true, self.end("to", value, sink)),
                 _ => {
                     sink.unknown_key("", key, " in an edge", KEYS);
-                    // If the key is a misspelling of a known key, do not also report the known key
-                    // as missing.
+                    // A misspelling such as `frm` gets only one error. Do not also report that
+                    // `from` is missing.
                     match nearest(&key.text, KEYS) {
                         Some("from") => given[0] = true,
                         Some("to") => given[1] = true,

@@ -25,7 +25,7 @@ const LABEL_MAX: usize = 128;
 /// The maximum length of a channel name, in bytes.
 const CHANNEL_MAX: usize = 32;
 
-/// Reads the export settings from a map. If the key `when` is missing, its value is `ready`.
+/// Reads the export settings from a map. The key `when` defaults to `ready`.
 pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms {
     let mut terms = (*Terms::ready()).clone();
     for Entry { key, value } in entries {
@@ -85,8 +85,8 @@ pub(crate) fn says_ready(entries: &[Entry]) -> Option<Span> {
     found.map(|one| one.value.span)
 }
 
-/// Reads one of two keys: `lifetime` says how long the export lasts, and `when` selects the time of
-/// publishing.
+/// Reads the export setting `lifetime` (how long the export lasts) or `when` (when it is
+/// published).
 fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let Some(text) = scalar::text(name, value, sink) else { return };
     let (words, help) = match (name, Lifetime::parse(&text), text.as_str()) {
@@ -197,9 +197,8 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
         }
         (HostSelector::Names(names), Some((_, Data::List(items)))) => {
             for (name, item) in names.iter().zip(items) {
-                // Report a pattern only if the user wrote it in the graph file. If the `to` list
-                // was already rejected with an error, `names` holds the default pattern `*` instead
-                // of the user's entries.
+                // If the `to` list was invalid, `names` holds the default `*`. The user did not
+                // write that pattern, so do not report it.
                 let as_read = matches!(&item.data, Data::Scalar { text, .. } if text == name);
                 if as_read && HostName::parse(name).is_err() {
                     refuse(item.span, &format!("contains the pattern `{name}`"), sink);

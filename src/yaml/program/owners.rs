@@ -23,8 +23,8 @@ struct Owners<'a> {
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// Keeps the conflict check fast when many resources manage the same file or key. Each resource is
-/// compared with at most `COMPARED_MAX` entries of [`Owners::whole`].
+/// The maximum number of entries of [`Owners::whole`] that a resource is compared with. The limit
+/// keeps the conflict check fast when many resources manage the same file or key.
 const COMPARED_MAX: usize = 20;
 
 /// Reports resources that manage the same file or store key, if they contradict or duplicate each

@@ -21,8 +21,8 @@ pub(crate) struct ReadSoFar {
     /// Unknown kinds that were already reported. Edges that name these kinds need no second
     /// message.
     pub(crate) unknown_kinds: BTreeSet<String>,
-    /// The indices of resources with mistakes in their fields. Missing fields are not reported for
-    /// such a resource, because the reported mistake may be the reason why a field is missing.
+    /// The indices of resources with mistakes in their fields. These resources get no "missing
+    /// field" errors, because an invalid or misspelt field would also count as missing.
     pub(crate) damaged: BTreeSet<usize>,
     /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,
@@ -226,10 +226,9 @@ impl Draft {
         exported.then(|| Export { hidden, terms: self.terms_of(hidden) })
     }
 
-    /// The settings for publishing the export. The parameter `hidden` is true if the resource is
-    /// only exported and does not run on this host. In that case, the export is published
-    /// immediately. Otherwise, the export waits by default until the resource's predecessors have
-    /// succeeded.
+    /// Returns the settings for publishing the export. `hidden` means that the resource is only
+    /// exported, and is not applied on this host. A hidden resource is published immediately. By
+    /// default, any other resource is published after its predecessors have succeeded.
     fn terms_of(&self, hidden: bool) -> Arc<Terms> {
         match (&self.terms, hidden) {
             (None, true) => Terms::usual(),

@@ -65,8 +65,8 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
     rules
 }
 
-/// Warns about each [`CollectRule::Full`] that can never get an export, because earlier rules
-/// already collect all matching exports. Also reports duplicate rule names.
+/// Warns if a [`CollectRule::Full`] has no effect because earlier rules already collect every
+/// export that it matches. Also reports duplicate rule names.
 fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };
@@ -143,8 +143,8 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
         }
     }
     let Some((kind, kind_span)) = kind else {
-        // If this rule already has an error, do not also report `kind` as missing. That error may
-        // be about a misspelling of `kind`.
+        // Report the missing `kind` only if the rule has no other error. Otherwise a misspelling
+        // such as `knd` would cause two errors.
         if sink.mark() == before {
             sink.add(Diagnostic::error(item.span, format!("{rule}: `kind` is missing")));
         }

@@ -335,8 +335,9 @@ impl<'a> Reader<'a> {
         rule.expect = expect;
     }
 
-    /// Reads one of two related keys. `max_drop` is the percentage of exports that may disappear
-    /// together. If more disappear, the rule keeps its previous exports for the duration in `hold`.
+    /// Reads the key `max_drop` or `hold`. `max_drop` is the percentage of exports that may
+    /// disappear at once. `hold` is how long the rule keeps its previous exports if more than that
+    /// disappear.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {
@@ -439,7 +440,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks the rule as a whole. Reports keys that exclude each other. Also reports a missing
-    /// `allow` entry, if the rule creates a kind of resource that needs one.
+    /// `allow: [power]`, which kinds such as `exec` require.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

@@ -25,7 +25,7 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             if let Some(why) = wrong.first().filter(|_| wrong.len() == names.len()) {
                 return refuse(lead, why, value, sink);
             }
-            // An invalid name is a warning and not an error, because the valid names still apply.
+            // The list has at least one valid host name, so invalid names only cause warnings.
             for why in wrong {
                 sink.add(Diagnostic::warning(value.span, format!("{lead}: {why}")));
             }
@@ -208,14 +208,14 @@ pub(crate) fn chooses_hosts(condition: &Where) -> bool {
     }
 }
 
-/// Whether a matcher accepts only specific values. False for a matcher such as `*`, and for a
-/// negation.
+/// Whether a matcher selects specific values, as `web1` and `web*` do. False for a catch-all such
+/// as `*`, and for a negation.
 fn chooses(matcher: &Matcher) -> bool {
     match matcher {
         Matcher::Is(_) => true,
         Matcher::Glob(text) => text.chars().any(char::is_alphanumeric),
-        // Guess whether the expression is a catch-all like `.*`, by trying a few made-up names. An
-        // expression for specific hosts is unlikely to match any of them.
+        // Try the regex on a few made-up names. If it matches one of them, it is probably a
+        // catch-all such as `.*`.
         Matcher::Regex(_) => ["\u{1}", "a", "zz-9.q"]
             .iter()
             .all(|anything| Pattern::new(matcher).is_ok_and(|pattern| !pattern.matches(anything))),

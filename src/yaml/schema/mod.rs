@@ -168,8 +168,8 @@ fn scalar(doc: &str) -> Value {
     json!({"type": ["string", "number", "boolean", "null"], "description": doc})
 }
 
-/// The schema of a boolean. quorate accepts YAML 1.1 spellings such as `yes`. An editor that uses
-/// YAML 1.2 reads them as strings, so the schema must allow these strings too.
+/// The schema of a boolean. quorate accepts YAML 1.1 spellings such as `yes`. The schema lists
+/// these spellings as strings, because editors that use YAML 1.2 read them as strings.
 fn truth() -> Value {
     json!({"anyOf": [
         {"type": ["boolean", "null"]},

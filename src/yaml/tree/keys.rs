@@ -8,8 +8,8 @@ use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The maximum number of interned keys. Most keys are the names of resource fields, and the limit
-/// leaves room for every such name.
+/// The maximum number of interned keys. Most map keys are field names, and there are far fewer
+/// field names than this.
 const KEYS_MAX: usize = 1_000;
 
 /// The keys of a map with their positions.

@@ -75,8 +75,8 @@ impl Mended {
     /// kinds of rewrite:
     ///
     /// - A tab becomes a space. Inside a scalar, this always changes the value.
-    /// - A surrogate pair becomes a `\U` escape. In double quotes, both mean the same character.
-    ///   Elsewhere, escapes are literal text, so the value changes.
+    /// - A surrogate pair becomes a `\U` escape. In a double-quoted scalar, the value stays the
+    ///   same. In any other scalar, YAML reads escapes as literal text, so the value changes.
     pub(crate) fn alters(&self, from: usize, to: usize, double_quoted: bool) -> bool {
         let first = self.changes.partition_point(|one| one.at < from);
         let inside = self.changes[first..].iter().take_while(|one| one.at < to);

@@ -23,8 +23,9 @@ const DEPTH_MAX: usize = 64;
 /// about seven values, and an edge about nine.
 pub(crate) const VALUES_MAX: usize = 4_000_000;
 
-/// The limit for the total length of all strings in a document, in bytes. An alias copies the
-/// strings of its anchor, and each copy counts. Files without aliases never reach this limit.
+/// The limit for the total length of all strings in a document, in bytes. The strings under an
+/// anchor are counted again for each alias that refers to it. Files without aliases never reach
+/// this limit.
 const EXPANDED_BYTES_MAX: usize = 2 * TEXT_BYTES_MAX;
 
 /// The position of the start of a text.
@@ -379,8 +380,8 @@ impl<'a> Builder<'a> {
     }
 
     fn syntax(&mut self, text: &str, span: Span, info: &str) -> Result<(), Stop> {
-        // The YAML library has its own depth limit. The library reads ahead, so it can reach that
-        // limit before this module checks `DEPTH_MAX`.
+        // The YAML library reads ahead, so it can hit its own depth limit before this module checks
+        // `DEPTH_MAX`. Report both limits with the same message.
         self.sink.add(match info.contains("recursion limit") {
             true => Diagnostic::error(span, too_deep()),
             false => syntax_errors::syntax(text, span, info),
@@ -389,8 +390,8 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Whether the event has no anchor, alias or tag. Any of these could connect the event with other
-/// parts of the text.
+/// Whether the event has no anchor, alias or tag. These features can make one part of the text
+/// depend on another part.
 fn is_plain(event: &Event<'_>) -> bool {
     match event {
         Event::Alias(_) => false,

@@ -6,8 +6,8 @@ use std::cell::Cell;
 use crate::diag::Span;
 
 /// An index for finding the byte offset and the line of a character. It has one entry for every
-/// [`STRIDE`] characters. An index with one entry per line would need too much memory for a text
-/// that is mostly line breaks.
+/// [`STRIDE`] characters. One entry per line would use too much memory if the text has a huge
+/// number of empty lines.
 pub(crate) struct Places {
     marks: Vec<Mark>,
     /// Caches the last lookup, as a pair of the character index and the resulting [`Mark`]. The

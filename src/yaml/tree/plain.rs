@@ -1,4 +1,4 @@
-//! A fast parser for very simple YAML texts, in which each line has only one possible meaning.
+//! A fast parser for a small, unambiguous subset of YAML.
 //!
 //! Each line is an entry of a map or an item of a list. The value is a word, a quoted string on the
 //! same line, or a map such as `{a: b}`. The text contains only ASCII characters, and has no
@@ -98,8 +98,8 @@ impl<T: Taker> Lines<'_, T> {
         self.entry(line, inner)
     }
 
-    /// Closes the lists and maps that the line does not belong to, and opens a new list or map if
-    /// the line starts one.
+    /// Adjusts the nesting for a new line. Closes the lists and maps that end before this line, or
+    /// opens the list or map that starts on it.
     fn enter(&mut self, line: Line<'_>, column: usize, of: Open) -> Option<()> {
         match std::mem::replace(&mut self.wanted, Wanted::More) {
             Wanted::Root => {
@@ -107,9 +107,8 @@ impl<T: Taker> Lines<'_, T> {
                 self.begin(line, column, of)
             }
             Wanted::Below(above) => {
-                // YAML allows a list that is not indented: its dashes are in the same column as its
-                // parent key. For such a list, report the position of the first item as the start.
-                // That item is two columns after the dash.
+                // The dashes of a list may be in the same column as its parent key. Such a list
+                // counts as starting at its first item, two columns after the dash.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }

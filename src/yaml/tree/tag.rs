@@ -5,8 +5,9 @@ use saphyr_parser::{ScalarStyle, Tag};
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// Whether a scalar counts as plain, so that it can stand for null, a boolean or a number. Without
-/// a tag, an unquoted scalar is plain. A tag such as `!!str` or `!!int` overrides this.
+/// Whether a scalar may be read as null, a boolean or a number, instead of only as a string. By
+/// default, this is true for unquoted scalars. A tag such as `!!str` or `!!int` overrides the
+/// default.
 pub(crate) fn is_plain(
     style: ScalarStyle,
     tag: Option<&Tag>,
