@@ -346,8 +346,8 @@ static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Registers a cluster, so that the signal handler removes it before the process ends.
 ///
-/// If a stop signal has already arrived, this function never returns. Otherwise the caller could
-/// create a cluster that the handler does not know about.
+/// If a stop signal has already arrived, this function never returns. This keeps the caller from
+/// creating a cluster that the handler does not know about.
 fn remember(name: &str) {
     let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
     // Check `ENDING` while holding the lock. The signal handler first sets `ENDING` and then reads

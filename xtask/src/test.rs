@@ -118,7 +118,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
 ///
-/// Returns one result for each kind. If a kind is skipped, for example because there is no
+/// Returns one result for each kind. If a kind cannot run, for example because there is no
 /// container engine, its result is an `Err`. That `Err` holds the kind's row for the table of
 /// results.
 fn run_lane<'a>(

@@ -207,9 +207,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. First disconnects removed containers that
-    /// the network still lists. Fails if an existing container uses the network, and names that
-    /// container in the error.
+    /// Removes a network. Succeeds if it does not exist. If the network still lists containers that
+    /// no longer exist, this function disconnects them. It fails if an existing container uses the
+    /// network, and names that container in the error.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

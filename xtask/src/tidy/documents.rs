@@ -33,7 +33,7 @@ impl Paths {
 
     /// Whether a word in backticks should be checked as a path. A word with a slash is checked if
     /// its first component exists in the repository's root. A word without a slash is checked if it
-    /// ends in `.md` or `.toml`. Patterns such as `src/*.rs` are never checked.
+    /// ends in `.md` or `.toml`. Patterns such as `src/*.rs` or `examples/NAME` are never checked.
     fn means_a_path(&self, word: &str) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
         if word.is_empty() || !word.chars().all(plain) {

@@ -63,8 +63,8 @@ pub(super) struct Options {
 
 /// All scenarios.
 const SCENARIOS: [&str; 9] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9"];
-/// The number of rounds for the benchmarks in the module [`receive`]. Each round sends one new
-/// value to the agent.
+/// The maximum number of rounds for the benchmarks in the module [`receive`]. Each round sends one
+/// new value to the agent.
 const ARRIVALS: u32 = 40;
 /// How long a converged agent is observed.
 const IDLE: Duration = Duration::from_secs(60);

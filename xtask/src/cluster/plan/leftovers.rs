@@ -7,8 +7,8 @@ use super::labels::{Lease, Owner};
 use super::{Listed, labels};
 use crate::engine::Labels;
 
-/// Normally, an object is a leftover if the process that created it has ended. If the toolkit
-/// cannot check that process, the object becomes a leftover at this age.
+/// The age at which a temporary or unfinished cluster counts as a leftover. The age matters only if
+/// the toolkit cannot check whether the process that created the cluster is still running.
 pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 
 /// Whether the process that created an object is still running.
