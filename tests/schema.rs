@@ -183,8 +183,8 @@ fn properties(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut
     }
 }
 
-/// Returns a Rust function that accepts the same strings as `pattern`, a regular expression from
-/// the schema.
+/// Returns a Rust function that the test uses in place of `pattern`, a regular expression from the
+/// schema.
 fn meaning(pattern: &Value) -> fn(&str) -> bool {
     match pattern.as_str() {
         Some("^[-+]?[0-9][0-9a-fA-FxXoO_.]*$") => looks_like_a_number,

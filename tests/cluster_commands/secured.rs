@@ -72,8 +72,8 @@ fn cluster_with_own_authority_recovers() {
 }
 
 /// The cluster uses certificate files from an external CA. Their paths are passed only on the
-/// agent's command line. `cluster recover` must also work while the agent is stopped, when it
-/// cannot learn these paths.
+/// agent's command line. So `cluster recover` does not know the paths while the agent is stopped.
+/// The recovery must work anyway.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");

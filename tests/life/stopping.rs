@@ -85,8 +85,8 @@ fn writes_continue_after_first_host_leaves() {
 }
 
 /// After creating the cluster, h1 does not read the cluster's state for a few seconds. So h1 does
-/// not yet know that other hosts have joined. If h1 is stopped during this time, it must still
-/// leave the cluster and release its host name.
+/// not yet know that other hosts have joined. If h1 is asked to leave (SIGINT) during this time, it
+/// must still leave the cluster and release its host name.
 #[test]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);

@@ -82,8 +82,9 @@ pub enum PresenceState {
 /// Finds out who owns the host's presence record.
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
-/// has not published yet. A later publication by another process reveals a second agent that runs
-/// on a copy of this agent's state directory. Such an agent has the same identity as this agent.
+/// has not published yet. It helps to detect a second agent that runs on a copy of this agent's
+/// state directory. That agent has the same identity, so it is noticed only when it publishes after
+/// `written`. Detection starts once this process has published.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,

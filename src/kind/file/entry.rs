@@ -436,8 +436,9 @@ fn first_mode(rights: Rights, new: bool) -> Mode {
 /// Gives a newly created file its wanted owner and mode. The parameter `first` is the mode that was
 /// passed to `open`. `chown` comes before `chmod`, because `chown` clears the set-id bits.
 fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<()> {
-    // There is nothing to do if the file was created with the wanted mode. Check the actual mode,
-    // because the umask or the directory's default ACL may have removed bits.
+    // There is nothing to do if no owner or group is wanted and the file was created with the
+    // wanted mode. Check the actual mode, because the umask or the directory's default ACL may have
+    // removed bits.
     let asked = ids == Ids::default() && mode == Some(first.bits());
     if asked && file.metadata()?.mode() & MODE_MASK == first.bits() {
         return Ok(());

@@ -150,7 +150,7 @@ struct Cut<'a> {
 
 impl<'a> Cut<'a> {
     /// Returns the [`Shift`] that converts positions in the parsed excerpt to positions in the
-    /// whole file. The excerpt consists of `self.context` followed by `self.text`.
+    /// whole file. The excerpt consists of `self.context`, `self.text` and `self.end`.
     ///
     /// `before` is the first resource of the range in the old text. Its line number shows where the
     /// range starts in the file.

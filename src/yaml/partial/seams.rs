@@ -97,7 +97,8 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
 }
 
 /// Returns the byte offset of each entry's line, and the indentation of the dashes. Returns `None`
-/// unless each entry starts a line in the form `- name: a`, with all dashes in the same column.
+/// unless each entry starts on the line of its `- `, with only spaces before the dash. Also returns
+/// `None` if the dashes are not all in the same column.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {

@@ -73,8 +73,9 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
     }
 }
 
-/// Reports duplicate resource IDs in `specs`. A duplicate is allowed if either declaration has a
-/// `hosts` key. Returns where the graph file first declares each ID.
+/// Reports duplicate resource IDs in `specs`. Skips a duplicate if either declaration has a `hosts`
+/// key, because the planner checks those for each host. Returns where the graph file first declares
+/// each ID.
 fn unique<'a>(
     specs: impl Iterator<Item = &'a ResourceSpec>,
     most: usize,
