@@ -15,9 +15,8 @@ use crate::ident::{HostName, counted, shown};
 /// The maximum number of files in a deploy.
 pub const FILES_MAX: usize = 10_000;
 /// The maximum total size of the files, in bytes. The limit is low to save memory on the voters.
-/// Old deploys stay in memory too, because etcd keeps at least its last 5,000 writes there
-/// (etcd-io/etcd#12548,
-/// #17098).
+/// etcd keeps at least its last 5,000 writes in memory, so even old deploys take up space there
+/// (etcd-io/etcd#12548, #17098).
 pub const BYTES_MAX: usize = 16 << 20;
 /// The maximum length of a file's path within a deployed directory, in bytes.
 pub const PATH_BYTES_MAX: usize = 1_024;

@@ -208,7 +208,7 @@ impl Engine {
     }
 
     /// Whether a run of this resource has started. A run starts only after all predecessors have
-    /// succeeded. So `true` also tells the caller that the predecessors have succeeded.
+    /// succeeded. So `true` also means that the predecessors had succeeded when that run started.
     pub fn was_run(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].was_run())
     }

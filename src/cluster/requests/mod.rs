@@ -1,5 +1,5 @@
-//! The cluster requests that commands send to the agent's socket, and the agent's answers. For
-//! compatibility, new versions may add fields but never remove any.
+//! Requests about the cluster, and the agent's answers. Commands send these requests to the agent's
+//! socket. For compatibility, new versions may add fields but never remove any.
 
 pub mod permit;
 pub mod roll;

@@ -261,8 +261,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
-    // record. Only an operator can have written the record. The agent deletes the record at every
-    // start, so none is left from an earlier shutdown.
+    // record. The record cannot be left over from an earlier shutdown, because the agent deletes it
+    // at every start.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

@@ -17,7 +17,7 @@ use crate::store::{Store, StoreError};
 
 /// How long a name stays taken after its agent last refreshed the lease.
 pub(super) const TTL: Duration = Duration::from_secs(10);
-/// How often the lease is refreshed. Two refreshes in a row can fail before the lease expires.
+/// How often the lease is refreshed. The lease stays valid even if two refreshes in a row fail.
 const REFRESH: Duration = Duration::from_secs(3);
 /// The pause before a rejected or failed claim is tried again.
 const AGAIN: Duration = Duration::from_secs(1);

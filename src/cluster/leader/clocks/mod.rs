@@ -1,6 +1,6 @@
-//! Measures how long each member has been unreachable or ready, and how old each record in the
-//! store is. The controller uses these durations to decide whether a voter is dead, and whether a
-//! learner is ready or has taken too long.
+//! Measures how long each member has been unreachable or ready, and the age of records such as
+//! planned absences. The controller uses these durations to decide whether a voter is dead, and
+//! whether a learner is ready or has taken too long.
 //!
 //! The times come from the monotonic clock of this host. Times from other hosts are never used, so
 //! a new controller starts to measure from zero.

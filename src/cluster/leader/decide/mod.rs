@@ -207,8 +207,8 @@ pub enum Action {
     },
 }
 
-/// The controller's decision: the next membership change, and the reason why each remaining host is
-/// left as it is.
+/// The controller's decision: the next membership change, and the reasons why other changes are not
+/// made now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     /// The next change, if any.

@@ -50,7 +50,8 @@ const FRESH: Duration = Duration::from_secs(2);
 /// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
 /// The pause before the controller retries adding a member at the address of a removed member. If
-/// both changes happen within one second, etcd mistakes the new member for the removed one.
+/// the removal and the addition happen within one second, etcd mistakes the new member for the
+/// removed one.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished membership changes the history keeps.
 const HISTORY: usize = 200;
@@ -86,8 +87,8 @@ struct LeaderMemory {
     keeper: SpaceHistory,
     /// The reasons why hosts have to wait for a membership change, as they were last logged.
     said: Vec<String>,
-    /// Whether the history of membership changes has grown since it was last trimmed to [`HISTORY`]
-    /// entries.
+    /// Whether the history of membership changes may have grown since it was last trimmed to
+    /// [`HISTORY`] entries.
     changed: bool,
 }
 

@@ -84,8 +84,9 @@ impl Operator {
 /// Returns the digests of the keys in a host's certificates, and whether the host was ever a
 /// member.
 ///
-/// Keys that another host also uses are left out. Otherwise, a malicious host could report a
-/// victim's key as its own. Expelling the malicious host would then revoke the victim's key.
+/// A key is left out if the store also records it for another host. Otherwise, a malicious host
+/// could report a victim's key as its own. Expelling the malicious host would then revoke the
+/// victim's key.
 async fn keys_of(agent: &Context, host: &str) -> Result<(BTreeSet<String>, bool), StoreError> {
     let prefixes =
         [PerHost::Issued.all(), PerHost::Host.of(host), keys::members(), keys::histories()];

@@ -159,8 +159,8 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
 /// can happen if all other members have changed their addresses. The local etcd then cannot reach
 /// them, never learns of its removal, and waits for a leader forever.
 ///
-/// A single voter may return an outdated member list. So the function needs answers from a quorum
-/// of voters, because at least one of them has the current list.
+/// A single voter may return an outdated member list. So a quorum of voters must confirm the
+/// removal. At least one voter in any quorum has the current list.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);
